@@ -27,8 +27,9 @@ from mailha.steps.mail_flow import RequireMail
 from mailha.steps.transitions import SNAPSHOT
 from mailha.tasks import roles, unit
 from mailha.tasks.safeguard import Safeguard
-from mailha.tasks.update import update_recovery, upgrades
-from mailha.tasks.update import plan as update
+from mailha.tasks.update import installing, plan, recovery, upgrades
+from mailha.tasks.update.order import UpdateSteps
+from mailha.tasks.update.steps import WaitForStandby
 from mailha.tasks.update.upgrades import InstalledVersion, UpgradeOffer
 
 MAIL = group(GUARD, disk("lib"), primitive("imapd", "ocf:mailha:cyrus"), IP)
@@ -41,18 +42,21 @@ INSTALLED = {name: InstalledVersion(source, version) for name, source, version i
 
 
 class Pair:
-    """A pair whose active node is alice. answers: the output of a script, by a substring of it."""
+    """A pair whose active node is alice. answers: the result of a command, by a part of it."""
 
     def __init__(self, machine):
         self.machine = machine
         self.offers = {name: UpgradeOffer(dict(INSTALLED), {}) for name in ("alice", "bob")}
-        self.answers = {"command -v apt-get": "", "mailha update --help": "", "Error-Mode": "0",
+        self.answers = {"test -s": "", "command -v": "", "mailha update --help": "",
+                        "Error-Mode": "", "--only-upgrade": "", "architecture": "amd64",
                         "corosync-quorumtool": "Total votes:      2\nQuorum:           1  ",
-                        "--only-upgrade": "0"}
+                        "accepted/imapd": "", installing.LOG: "", "mkdir": ""}
 
     def run(self, ran):
-        printed = [text for words, text in self.answers.items() if words in ran.argv[-1]]
-        return ChildResult(0, printed[0].encode()) if printed else ChildResult(1)
+        for words, answer in self.answers.items():
+            if words in " ".join(ran.argv):
+                return ChildResult(0, answer.encode()) if isinstance(answer, str) else answer
+        return ChildResult(1)
 
     def offer(self, versions):
         for offer in self.offers.values():
@@ -76,13 +80,16 @@ class Pair:
 def pair(node, monkeypatch):  # noqa: F811
     created = Pair(node)
     bob = Node(node, "bob")
-    monkeypatch.setattr(update, "local", lambda machine: Node(machine, "alice"))
+    monkeypatch.setattr(plan, "local", lambda machine: Node(machine, "alice"))
     monkeypatch.setattr(access, "other_node", lambda *_: contextlib.nullcontext(bob))
     monkeypatch.setattr(upgrades, "offer", lambda site_node: created.offers[site_node.name])
     node.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL))
     monkeypatch.setattr(services, "_units", lambda situation: [])
     answer_for_bob(node)
-    node.children.answer(["sh"], function=created.run)
+    for program in "sh test mailha apt-get dpkg dpkg-query corosync-quorumtool".split():
+        node.children.answer([program], function=created.run)
+    node.children.answer(["systemctl", "--quiet", "is-active", installing.UNIT], code=3)
+    node.children.answer(["systemd-run"], code=1)
     return created
 
 
@@ -164,14 +171,15 @@ def test_different_versions_on_the_nodes_are_refused(pair):
 
 def test_site_package_never_upgrades_pacemaker_on_the_active_node(pair):
     pair.offer({"postfix": "3.7.11-1", "pacemaker": "2.1.6-1"})
-    pair.answers["--only-upgrade"] = "Inst pacemaker [2.1.5-1] (2.1.6-1 Debian [amd64])\n0"
+    pair.answers["--only-upgrade"] = "Inst pacemaker [2.1.5-1] (2.1.6-1 Debian [amd64])"
     assert "need the new pacemaker" in pair.refusal()
 
 
 @pytest.mark.parametrize("script, answer, words", [
-    ("command -v apt-get", None, "'mailha maintenance on'"),
+    ("command -v", None, "'mailha maintenance on'"),
     ("mailha update --help", None, "has no 'update' command"),
-    ("Error-Mode", "E: Failed to fetch x\n1", "cannot read its repositories: E: Failed to fetch"),
+    ("Error-Mode", ChildResult(100, b"", b"E: Failed to fetch x"),
+     "cannot read its repositories: E: Failed to fetch"),
     ("corosync-quorumtool", "Total votes: 2\nQuorum: 2", "would lose quorum")])
 def test_unready_node_is_refused(pair, script, answer, words):
     pair.offer({"libc6": "2.36-10"})
@@ -214,17 +222,17 @@ def test_only_maintenance_set_by_the_update_is_ended(pair, identifier):
 
 
 def test_switchover_waits_until_drbd_allows_the_standby(pair, monkeypatch):
-    monkeypatch.setattr(update.roles, "objection", lambda *_: None)
-    monkeypatch.setattr(update, "READY_TIMEOUT", 20)
+    monkeypatch.setattr(roles, "objection", lambda *_: None)
+    monkeypatch.setattr("mailha.tasks.update.steps.READY_TIMEOUT", 20)
     pair.answers[SNAPSHOT] = "<snapshot/>"
     pair.machine.children.answer(QUERY, stdout=configuration(
         resources=DEVICES + MAIL + MIRROR, constraints=newest("alice")))
     with pytest.raises(errors.Failed, match="bob cannot take over: the constraint drbd-newest"):
-        update.WaitForStandby(pair.machine, "bob", []).apply()
+        WaitForStandby(pair.machine, "bob", []).apply()
 
 
 def planned_update(pair):
-    return update.plan(pair.machine, roles.read_view(pair.machine), Node(pair.machine, "bob"))
+    return plan.make(pair.machine, roles.read_view(pair.machine), Node(pair.machine, "bob"))
 
 
 def steps_after_failed_script(pair, name, state, ignored=()):
@@ -233,10 +241,10 @@ def steps_after_failed_script(pair, name, state, ignored=()):
         offer.installed[name] = InstalledVersion(name, "1")
     pair.offer({name: "1+1"})
     version = "1" if state == "installed" else "1+1"
-    pair.answers.update({"dpkg-query": f"amd64\n{state} {name} {name} {version}", "cat >": ""})
-    steps = update.steps(pair.machine, planned_update(pair), ignored, lambda member: False,
-                         RequireMail(pair.machine))
-    next(step for step in steps if isinstance(step, upgrades.Install)).apply()
+    pair.answers.update({"dpkg-query": f"{state} {name} {name} {version}", "cat >": ""})
+    steps = iter(UpdateSteps(pair.machine, planned_update(pair), ignored, lambda member: False,
+                             RequireMail(pair.machine)))
+    next(step for step in steps if isinstance(step, installing.Install)).apply()
     return list(steps)
 
 
@@ -263,12 +271,12 @@ def test_half_updated_standby_does_not_become_active(pair, name, state, remedy):
 def test_failed_update_returns_a_standby_that_can_serve(pair, monkeypatch, package, is_installing,
                                                         returns):
     applied = []
-    monkeypatch.setattr(update_recovery, "is_taken_out", lambda cib, name: name == "bob")
-    monkeypatch.setattr(update_recovery.runner, "run", lambda steps, say: applied.extend(steps))
-    monkeypatch.setattr(upgrades, "is_installing", lambda site_node: is_installing)
-    pair.answers["dpkg-query"] = f"amd64\n{package} 1"
-    message = update_recovery.recover(pair.machine, planned_update(pair),
-                                      Safeguard(pair.machine, print), print, errors.Failed("no"))
+    monkeypatch.setattr(recovery, "is_taken_out", lambda cib, name: name == "bob")
+    monkeypatch.setattr(recovery.runner, "run", lambda steps, say: applied.extend(steps))
+    monkeypatch.setattr(installing, "is_installing", lambda site_node: is_installing)
+    pair.answers["dpkg-query"] = f"{package} 1"
+    message = recovery.recover(pair.machine, planned_update(pair),
+                               Safeguard(pair.machine, print), print, errors.Failed("no"))
     assert [step.title for step in applied] == (BACK[:1] if returns else [])
     assert message.endswith("Fix the cause, and run 'mailha update' again.")
 

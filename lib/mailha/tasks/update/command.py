@@ -18,9 +18,10 @@ from mailha.steps.mail_flow import RequireMail
 from mailha.steps.step import Step
 from mailha.tasks import arguments, roles, task, unit
 from mailha.tasks.safeguard import Safeguard
-from mailha.tasks.update import plan as update
-from mailha.tasks.update import update_recovery, upgrades
-from mailha.tasks.update.plan import UpdatePlan
+from mailha.tasks.update import installing, plan, recovery, upgrades
+from mailha.tasks.update.order import UpdateSteps
+from mailha.tasks.update.plan import Member, UpdatePlan
+from mailha.tasks.update.steps import unit_arguments
 
 DESCRIPTION = """\
 Update the packages on both nodes with apt. The standby is updated first. The
@@ -55,11 +56,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         if options.in_unit:
             _run_in_unit(machine, terminal, options)
         elif options.succeed:
-            unit.start(machine, update.arguments(options.ignore))
-        elif not task.follow_if_running(machine, terminal, options) and _confirm_plan(
-            machine, terminal, options
-        ):
-            task.launch(machine, terminal, update.arguments(options.ignore))
+            unit.start(machine, unit_arguments(options.ignore))
+        elif not task.follow_if_running(machine, terminal, options):
+            if _confirm_plan(machine, terminal, options):
+                task.launch(machine, terminal, unit_arguments(options.ignore))
     except unit.HandedOver as handover:
         terminal.say(str(handover))
         return task.HANDED_OVER
@@ -78,40 +78,37 @@ def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespa
     def recover(error: errors.MailhaError) -> str:
         if planned is None:
             return f"{error}. Fix the cause, and run 'mailha update' again."
-        return update_recovery.recover(machine, planned, guard, terminal.line, error)
+        return recovery.recover(machine, planned, guard, terminal.line, error)
 
     with contextlib.ExitStack() as stack:
 
         def steps() -> Iterator[Step]:
             nonlocal planned
             view = roles.read_view(machine)
-            other = stack.enter_context(access.other_node(machine, update.require_supported(view)))
+            other = stack.enter_context(access.other_node(machine, plan.require_supported(view)))
             unit.wait_for_predecessor(other)
-            planned = update.plan(machine, view, other)
-            return guard.around(
-                update.steps(
-                    machine,
-                    planned,
-                    options.ignore,
-                    lambda member: member.node.exists(upgrades.REBOOT_FLAG),
-                    guard.check,
-                )
-            )
+            planned = plan.make(machine, view, other)
+            ordered = UpdateSteps(machine, planned, options.ignore, _asks_for_reboot, guard.check)
+            return guard.around(ordered)
 
         unit.run_steps(machine, steps, terminal.line, recover)
 
 
+def _asks_for_reboot(member: Member) -> bool:
+    return member.node.exists(upgrades.REBOOT_FLAG)
+
+
 def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
     """Show the plan, and return True if it is confirmed. Raises errors.Failed to refuse."""
-    with access.other_node(machine, update.require_supported(roles.read_view(machine))) as other:
+    with access.other_node(machine, plan.require_supported(roles.read_view(machine))) as other:
         nodes = [local(machine), other]
-        update.require_tools(nodes)
+        plan.require_tools(nodes)
         for node in nodes:
             _wait_for_apt(terminal, node)
             upgrades.refresh(node)
-        planned = update.plan(machine, roles.read_view(machine), other)
+        planned = plan.make(machine, roles.read_view(machine), other)
         if not planned.is_empty:
-            update.require_healthy(machine, planned, options.ignore)
+            plan.require_healthy(machine, planned, options.ignore)
     for member in (planned.standby, planned.active):
         if member.offer.kept_back:
             terminal.say(f"apt keeps back on {member.name}: {' '.join(member.offer.kept_back)}")
@@ -125,7 +122,7 @@ def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namesp
             )
         return False
     _introduce(terminal, planned)
-    for step in update.steps(
+    for step in UpdateSteps(
         machine, planned, options.ignore, lambda member: False, RequireMail(machine)
     ):
         terminal.line(f"[open] {step.node.name}: {step.title}")
@@ -133,9 +130,11 @@ def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namesp
 
 
 def _wait_for_apt(terminal: Terminal, node: Node) -> None:
-    if upgrades.is_installing(node):
-        terminal.say(f"apt is still running on {node.name}; its output is in {upgrades.LOG} there.")
-        wait_until(apt.TIMEOUT, lambda: not upgrades.is_installing(node))
+    if installing.is_installing(node):
+        terminal.say(
+            f"apt is still running on {node.name}; its output is in {installing.LOG} there."
+        )
+        wait_until(apt.TIMEOUT, lambda: not installing.is_installing(node))
 
 
 def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
@@ -155,7 +154,7 @@ def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
     )
     if planned.new_release:
         terminal.say(f"{planned.new_release} is approved, and will first start on {standby.name}.")
-    reboots = [member.name for member in (standby, active) if update.needs_reboot(member.offer)]
+    reboots = [member.name for member in (standby, active) if plan.needs_reboot(member.offer)]
     terminal.say(f"Reboot: {errors.join_names(reboots) or 'none, unless a package asks for one'}.")
     terminal.say(
         f"Switchover: one, to {standby.name}. Users are disconnected for a moment."

@@ -1,10 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Update the packages of both nodes: the checks, and the order of the steps.
-
-The standby is fully updated first, so that a failover never lets old software open newer data. The
-packages of the mail site are then updated "in place": on the active node while it is active,
-because their installation scripts need the data on the mail disk. If such a script fails on the
-standby, it runs there again after a switchover.
+"""Decide which packages each node gets, and refuse an update that is not safe.
 
 The plan depends only on the current state of the nodes, so a second run continues where the first
 one ended.
@@ -13,14 +8,12 @@ one ended.
 from __future__ import annotations
 
 import re
-import shlex
-from typing import Callable, Collection, Iterator, Mapping, NamedTuple, Sequence
+from typing import Collection, Mapping, NamedTuple, Sequence
 
-from mailha.cluster import mirrors, witness
+from mailha.cluster import witness
 from mailha.cluster.cib import all_resources
 from mailha.cluster.update_labels import is_taken_out
 from mailha.common import errors
-from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.pair.node import Node, local
@@ -30,33 +23,15 @@ from mailha.services import contents, release
 from mailha.site.model import SYNC
 from mailha.site.packages import DPKG, MACHINE, SITE, kind_of, matcher
 from mailha.status.gather import View
-from mailha.steps import transitions
 from mailha.steps.placement import pending_switchover
-from mailha.steps.roles import ClusterStep, SetService
-from mailha.steps.step import Step
-from mailha.steps.switchover import CONFIG_SYNC, FinishSync, SwitchOverTo, WaitForSync
-from mailha.tasks import roles, unit
-from mailha.tasks.update import steps as updating
+from mailha.tasks import roles
 from mailha.tasks.update import upgrades
-from mailha.tasks.update.steps import PauseSync, Reboot, TakeOut
-from mailha.tasks.update.upgrades import (
-    UNCONFIGURED,
-    Download,
-    Install,
-    InstalledVersion,
-    InstallOnStandby,
-    UpgradeOffer,
-)
+from mailha.tasks.update.steps import DIFFERENCES, is_sync_paused, require_spare_vote
+from mailha.tasks.update.upgrades import InstalledVersion, UpgradeOffer
 
 MANUAL_REMEDY = (
     "update each node by hand, between 'mailha maintenance on' and 'mailha maintenance off'"
 )
-
-READY_TIMEOUT = 900.0
-"""How long a returning standby may take to become ready, including the DRBD resync, in seconds."""
-
-DIFFERENCES = (CONFIG_SYNC, catalog.VERSION_DIFFERS.name, catalog.FILE_DIFFERS.name)
-"""The findings that are normal while the nodes have different packages."""
 
 _disturbs_mail = matcher(
     """corosync* pacemaker* libqb kronosnet drbd* sbd dlm* open-iscsi
@@ -67,18 +42,8 @@ _disturbs_mail = matcher(
 They are installed only while a node is out of service, and the node is then rebooted.
 """
 
-_serves_mail = matcher(
-    [
-        "postfix",
-        "exim4",
-        "dovecot",
-        "cyrus-imapd",
-        "kopano*",
-        "mariadb*",
-        "mysql*",
-        "postgresql*",
-        "openldap",
-    ]
+serves_mail = matcher(
+    "postfix exim4 dovecot cyrus-imapd kopano* mariadb* mysql* postgresql* openldap".split()
 )
 """Matches source packages whose services may be down for the whole apt run.
 
@@ -90,30 +55,14 @@ _needs_reboot_after = matcher(
 )
 
 _tolerates_restart = matcher(
-    [
-        "ocf:mailha:*",
-        "ocf:pacemaker:*",
-        "ocf:linbit:*",
-        "stonith:*",
-        *(
-            f"ocf:heartbeat:{name}"
-            for name in (
-                "Filesystem",
-                "IP*",
-                "LVM*",
-                "SendArp",
-                "Route",
-                "MailTo",
-                "ethmonitor",
-                "iscsi",
-                "Raid1",
-                "mdraid",
-                "crypt",
-            )
-        ),
-    ]
+    """ocf:mailha:* ocf:pacemaker:* ocf:linbit:* stonith:* ocf:heartbeat:Filesystem
+    ocf:heartbeat:IP* ocf:heartbeat:LVM* ocf:heartbeat:SendArp ocf:heartbeat:Route
+    ocf:heartbeat:MailTo ocf:heartbeat:ethmonitor ocf:heartbeat:iscsi ocf:heartbeat:Raid1
+    ocf:heartbeat:mdraid ocf:heartbeat:crypt""".split()
 )
 """Matches the agents whose monitors do not fail when a package restarts its service."""
+
+_is_postgresql_server = matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"])
 
 _CONVERTING_DATABASES = {"slapd": "slapd", "mariadb-server": "MariaDB"}
 """Packages that convert their data when one of the first two version numbers changes."""
@@ -189,7 +138,7 @@ def is_vital(name: str, package: InstalledVersion) -> bool:
     A node must not serve while such a package is not configured.
     """
     return kind_of(name, package.source) != SITE or bool(
-        _serves_mail(package.source) or _disturbs_mail(package.source)
+        serves_mail(package.source) or _disturbs_mail(package.source)
     )
 
 
@@ -220,34 +169,29 @@ def require_supported(view: View) -> str:
 def require_tools(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed unless each node has apt and a mailha release with this command."""
     for node in nodes:
-        if not node.test(f"[ -s {DPKG}/status ] && command -v apt-get"):
+        if not node.succeeds(["test", "-s", f"{DPKG}/status"]) or not node.has_program("apt-get"):
             raise errors.Failed(
                 f"apt is missing on {node.name}, and this command supports neither dnf nor zypper",
                 remedy=MANUAL_REMEDY,
             )
-        if not node.test("mailha update --help"):
+        if not node.succeeds(["mailha", "update", "--help"]):
             raise errors.Failed(
                 f"mailha on {node.name} is too old: it has no 'update' command",
                 remedy=f"install this release of mailha on {node.name} first",
             )
 
 
-def plan(machine: Machine, view: View, other: Node) -> UpdatePlan:
+def make(machine: Machine, view: View, other: Node) -> UpdatePlan:
     """Return the plan for the current package lists. Raises errors.Failed to refuse the update."""
-    situation, name = view.situation, roles.require_active(view)
-    sync = next(
-        (
-            resource.identifier
-            for resource in all_resources(situation.cib)
-            if resource.agent == SYNC
-        ),
-        "",
-    )
-    active, standby = (
-        Member(name, node, upgrades.offer(node), bool(sync) and updating.is_sync_paused(node, sync))
-        for name in (name, roles.other_node(view, name))
-        for node in [local(machine) if name == situation.here else other]
-    )
+    resources = all_resources(view.situation.cib)
+    sync = next((resource.identifier for resource in resources if resource.agent == SYNC), "")
+
+    def read_member(name: str) -> Member:
+        node = local(machine) if name == view.situation.here else other
+        return Member(name, node, upgrades.offer(node), bool(sync) and is_sync_paused(node, sync))
+
+    active = read_member(roles.require_active(view))
+    standby = read_member(roles.other_node(view, active.name))
     for member in (standby, active):
         _refuse_conversions(member)
     server_source, new_release = _new_release(view, active, standby)
@@ -259,14 +203,12 @@ def plan(machine: Machine, view: View, other: Node) -> UpdatePlan:
     def must_wait(name: str) -> bool:
         return bool(_disturbs_mail(offer.source(name))) or offer.source(name) == server_source
 
-    in_place = upgrades.with_dependencies(
-        active.node,
-        {
-            name: version
-            for name, version in offer.pending.items()
-            if name in synced and not must_wait(name)
-        },
-    )
+    wanted = {
+        name: version
+        for name, version in offer.pending.items()
+        if name in synced and not must_wait(name)
+    }
+    in_place = upgrades.with_dependencies(active.node, wanted)
     if needed := sorted(filter(must_wait, in_place)):
         raise errors.Failed(
             f"the site's packages need the new {errors.join_names(needed)}, which "
@@ -280,11 +222,11 @@ def plan(machine: Machine, view: View, other: Node) -> UpdatePlan:
         active,
         standby,
         in_place,
-        {name: version for name, version in offer.pending.items() if name not in in_place},
-        needs_reboot(offer) or bool(new_release),
-        differing_packages(machine, offer.installed, standby.offer.installed),
-        new_release,
-        sync,
+        rest={name: version for name, version in offer.pending.items() if name not in in_place},
+        needs_move=needs_reboot(offer) or bool(new_release),
+        differing=differing_packages(machine, offer.installed, standby.offer.installed),
+        new_release=new_release,
+        sync=sync,
     )
 
 
@@ -314,7 +256,9 @@ def _synced_packages(machine: Machine, installed: Mapping[str, InstalledVersion]
         package.source
         for name, package in installed.items()
         if kind_of(name, package.source) != MACHINE
-    } - {installed[name].source if name in installed else name for name in staying}
+    }
+    for name in staying:
+        sources.discard(installed[name].source if name in installed else name)
     return {name for name, package in installed.items() if package.source in sources}
 
 
@@ -335,30 +279,27 @@ def _refuse_conversions(member: Member) -> None:
             f"{installed.version} would become {offer.system})",
             remedy=f"correct its sources in /etc/apt, or {MANUAL_REMEDY}",
         )
-    servers = list(
-        filter(
-            matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"]),
-            [*offer.installed, *offer.pending],
-        )
-    )
-    major_upgrades = [
-        f"PostgreSQL {name.partition('-')[2]}"
-        for name in servers
-        if name not in offer.installed and servers[0] in offer.installed
-    ]
-    major_upgrades += [
-        f"{title} {offer.pending[name]}"
-        for name, title in _CONVERTING_DATABASES.items()
-        if name in offer.pending
-        and name in offer.installed
-        and Version(offer.pending[name]).newer_release(Version(offer.installed[name].version))
-    ]
+    major_upgrades = _major_upgrades(offer)
     if major_upgrades:
         raise errors.Failed(
             f"{member.name} would get {major_upgrades[0]}, a major version that converts the data",
             remedy="see 'Package upgrades' in /usr/share/doc/mailha/docs/site.md; 'apt-mark hold' "
             "on both nodes excludes a package",
         )
+
+
+def _major_upgrades(offer: UpgradeOffer) -> list[str]:
+    """Return the offered database versions that convert their data."""
+    titles = []
+    if any(_is_postgresql_server(name) for name in offer.installed):
+        for name in offer.pending:
+            if _is_postgresql_server(name) and name not in offer.installed:
+                titles.append(f"PostgreSQL {name.partition('-')[2]}")
+    for name, title in _CONVERTING_DATABASES.items():
+        if name in offer.pending and name in offer.installed:
+            if Version(offer.pending[name]).newer_release(Version(offer.installed[name].version)):
+                titles.append(f"{title} {offer.pending[name]}")
+    return titles
 
 
 def _distribution(version: str) -> str:
@@ -383,9 +324,7 @@ def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]
     if not new_version.newer_release(Version(installed.version)):
         return "", ""
     title = f"{product.name} {new_version.software}"
-    approval = re.search(
-        r"(?m)^version (\S+)", standby.node.query(f"cat {shlex.quote(release.path_of(resource))}")
-    )
+    approval = re.search(r"(?m)^version (\S+)", standby.node.read(release.path_of(resource)) or "")
     if (
         product.package in standby.offer.pending
         or not approval
@@ -429,199 +368,8 @@ def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[s
     """
     if needs_reboot(planned.standby.offer) or planned.needs_move:
         witness.require_spare_vote(machine, "the update")
-        updating.require_spare_vote(planned.active.node)
+        require_spare_vote(planned.active.node)
     if not is_taken_out(planned.view.situation.cib, planned.standby.name):
-        has_begun = planned.is_resumed or planned.differing
-        roles.require_ready(
-            machine,
-            planned.view,
-            planned.standby.name,
-            [*ignored, *(DIFFERENCES if has_begun else ())],
-        )
-
-
-def arguments(ignored: Collection[str]) -> list[str]:
-    """Return the arguments of `mailha` for the unit."""
-    return ["update", *(f"--ignore={name}" for name in ignored)]
-
-
-def steps(
-    machine: Machine,
-    planned: UpdatePlan,
-    ignored: Collection[str],
-    asks_for_reboot: Callable[[Member], bool],
-    check_flow: Step,
-) -> Iterator[Step]:
-    """Yield the steps. The caller must apply each step before it takes the next one.
-
-    asks_for_reboot: returns True if a package script has requested a reboot by now.
-    check_flow: the step that stops the update if it has stopped the mail.
-    """
-    view, active, standby = planned.view, planned.active, planned.standby
-    service = view.service
-
-    def install_in_place(versions: Mapping[str, str]) -> Iterator[Step]:
-        if versions:
-            yield Install(
-                active.node,
-                versions,
-                in_place=True,
-                needs_reboot=needs_reboot(active.offer, versions),
-            )
-            yield check_flow
-
-    def may_wait(name: str, package: InstalledVersion) -> bool:
-        return UNCONFIGURED in ignored or not is_vital(name, package)
-
-    postponed: dict[str, dict[str, str]] = {active.name: {}, standby.name: {}}
-
-    def switch_to(member: Member) -> Iterator[Step]:
-        yield SwitchOverTo(machine, service, member.name)
-        if postponed[member.name]:
-            yield Install(member.node, postponed[member.name], in_place=True, needs_reboot=False)
-        yield check_flow
-
-    def update_out_of_service(member: Member, versions: Mapping[str, str]) -> Iterator[Step]:
-        if needs_reboot(member.offer):  # these packages may restart Corosync
-            witness.require_spare_vote(machine, f"the update of {member.name}")
-        yield TakeOut(machine, service, member.name)
-        if versions:
-            install = InstallOnStandby(
-                member.node,
-                versions,
-                may_wait=may_wait,
-                needs_reboot=needs_reboot(member.offer, versions),
-            )
-            yield install
-            postponed[member.name] = install.postponed
-        if needs_reboot(member.offer) or asks_for_reboot(member):
-            other = active if member is standby else standby
-            yield (
-                HandOverUpdate(machine, other.node, ignored)
-                if member.name == view.situation.here
-                else Reboot(machine, service, member.node, member.name)
-            )
-        yield SetService(machine, member.name, in_service=True)
-        yield WaitForStandby(machine, member.name, ignored)
-
-    has_sync = bool(planned.sync) and CONFIG_SYNC not in ignored
-    push_steps = [FinishSync(machine, active.name, view.situation.here)] * has_sync
-    must_pause_sync = bool(planned.sync and (standby.offer.pending or planned.in_place))
-    if pending_switchover(view.situation.cib, service):
-        # An earlier switchover was interrupted. The target here is the node that is already active,
-        # so this step only removes the leftover constraint.
-        yield SwitchOverTo(machine, service, active.name)
-    if not planned.is_resumed and not planned.differing:
-        yield from push_steps
-    yield from (
-        Download(member.node, member.offer.pending)
-        for member in (standby, active)
-        if member.offer.pending
-    )
-    if must_pause_sync:
-        yield PauseSync(active.node, planned.sync, paused=True)
-    if (
-        standby.offer.pending
-        or standby.offer.requires_reboot
-        or is_taken_out(view.situation.cib, standby.name)
-    ):
-        yield from update_out_of_service(standby, standby.offer.pending)
-    for is_mail_service in (False, True):
-        yield from install_in_place(
-            {
-                name: version
-                for name, version in planned.in_place.items()
-                if bool(_serves_mail(active.offer.source(name))) == is_mail_service
-            }
-        )
-    yield from (
-        PauseSync(member.node, planned.sync, paused=False)
-        for member in (active, standby)
-        if member.is_paused or must_pause_sync and member is active
-    )
-    rest = planned.rest
-    if not planned.needs_move and not asks_for_reboot(active):
-        yield from install_in_place(rest)
-        rest = {}
-    must_leave = planned.needs_move or asks_for_reboot(active)
-    if must_leave or postponed[standby.name]:
-        yield WaitForStandby(machine, standby.name, ignored)
-        yield from push_steps * (not planned.new_release)
-        yield from switch_to(standby)
-    if must_leave:
-        yield from update_out_of_service(active, rest)
-    if postponed[active.name]:
-        if has_sync:
-            yield FinishSync(machine, standby.name, view.situation.here)
-        yield from switch_to(active)
-    if planned.sync:
-        yield WaitForSync(machine, planned.sync)
-
-
-class WaitForStandby(ClusterStep):
-    """Wait until the standby could take over."""
-
-    def __init__(self, machine: Machine, name: str, ignored: Collection[str]) -> None:
-        super().__init__(machine)
-        self.title = f"wait until {name} can take over"
-        self._name = name
-        self._ignored = [*ignored, *DIFFERENCES]
-
-    def done(self) -> bool:
-        """Return False: apply() does the check."""
-        return False
-
-    def apply(self) -> None:
-        """Wait. Raises errors.Failed with the remaining finding if time runs out."""
-        machine = self._machine
-        deadline = machine.clock.monotonic() + READY_TIMEOUT
-        while True:
-            transitions.wait_for_node(self.node, self._name)
-            try:
-                objection = self._objection()
-            except errors.Failed as error:  # Pacemaker may not answer while a node joins
-                objection = error
-            if objection is None:
-                return
-            if machine.clock.monotonic() > deadline:
-                raise errors.Failed(
-                    f"{self._name} cannot take over: {objection.reason}", remedy=objection.remedy
-                )
-            machine.clock.sleep(10)
-
-    def _objection(self) -> errors.Failed | None:
-        view = roles.read_view(self._machine)
-        if objection := roles.objection(self._machine, view, self._name, self._ignored):
-            return objection
-        # Also wait for the constraint that keeps DRBD from promoting the standby. After the resync,
-        # it may remain until the next monitor operation of the fencing-guard resource.
-        for resource in all_resources(view.situation.cib):
-            name = resource.value("drbd_resource")
-            if resource.agent == mirrors.AGENT and mirrors.node_with_newest_data(
-                view.situation.cib, name
-            ):
-                return errors.Failed(
-                    f"the constraint {mirrors.constraint(name)} blocks its copy",
-                    remedy=f"see 'drbdadm status {name}'",
-                )
-        return None
-
-
-class HandOverUpdate(ClusterStep):
-    """Hand the task over to the other node, because a node cannot watch its own reboot."""
-
-    def __init__(self, machine: Machine, other: Node, ignored: Collection[str]) -> None:
-        super().__init__(machine)
-        self.title = f"reboot; the update continues on {other.name}"
-        self._other = other
-        self._ignored = ignored
-
-    def done(self) -> bool:
-        """Return True if no reboot is required."""
-        return not self.node.exists(upgrades.REBOOT_FLAG)
-
-    def apply(self) -> None:
-        """Start the unit on the other node. Raises unit.HandedOver or errors.Failed."""
-        unit.hand_over(
-            self._machine, self._other, arguments(self._ignored), f"{self.node.name} reboots"
-        )
+        if planned.is_resumed or planned.differing:
+            ignored = [*ignored, *DIFFERENCES]
+        roles.require_ready(machine, planned.view, planned.standby.name, ignored)

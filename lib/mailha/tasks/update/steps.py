@@ -4,30 +4,48 @@
 from __future__ import annotations
 
 import contextlib
-import shlex
+from typing import Collection
 
-from mailha.cluster import pacemaker, quorum
+from mailha.cluster import mirrors, quorum
+from mailha.cluster.cib import all_resources
 from mailha.cluster.update_labels import PAUSE_REASON, standby_attribute_id
 from mailha.common import errors
+from mailha.findings import catalog
 from mailha.node.machine import Machine
-from mailha.pair.node import Node, NodeUnreachable, local
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
 from mailha.pair.waiting import wait_until
 from mailha.site.service import MailService
 from mailha.steps import transitions
-from mailha.steps.roles import QUERY_TIMEOUT, SetService
+from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
+from mailha.steps.switchover import CONFIG_SYNC
 from mailha.sync.settings import SyncPlaces
+from mailha.tasks import arguments, roles, unit
 from mailha.tasks.update.upgrades import REBOOT_FLAG
 
 BOOT_TIMEOUT = 1200.0
 """Guarantee: a node has this many seconds to reboot, and as long again to join the cluster."""
 
+READY_TIMEOUT = 900.0
+"""How long a returning standby may take to become ready, including the DRBD resync, in seconds."""
+
+DIFFERENCES = (CONFIG_SYNC, catalog.VERSION_DIFFERS.name, catalog.FILE_DIFFERS.name)
+"""The findings that are normal while the nodes have different packages."""
+
+
+def unit_arguments(ignored: Collection[str]) -> list[str]:
+    """Return the arguments of `mailha` for the unit."""
+    return ["update", *arguments.ignore_options(ignored)]
+
 
 def is_sync_paused(node: Node, resource: str) -> bool:
     """Return True if an update has paused config-sync on a node."""
-    return node.test(
-        f"grep -qsF '{PAUSE_REASON}' {shlex.quote(SyncPlaces(resource).state_directory)}/paused"
-    )
+    return PAUSE_REASON in (node.read(_pause_file(resource)) or "")
+
+
+def _pause_file(resource: str) -> str:
+    return f"{SyncPlaces(resource).state_directory}/paused"
 
 
 class PauseSync(Step):
@@ -46,17 +64,15 @@ class PauseSync(Step):
     def done(self) -> bool:
         """Return True if config-sync is in that state. The administrator's pause is kept."""
         if self._paused:
-            return self.node.exists(f"{SyncPlaces(self._resource).state_directory}/paused")
+            return self.node.exists(_pause_file(self._resource))
         return not is_sync_paused(self.node, self._resource)
 
     def apply(self) -> None:
         """Pause or resume config-sync."""
-        name = shlex.quote(self._resource)
-        self.node.run(
-            f"mailha sync pause --reason '{PAUSE_REASON}' {name}"
-            if self._paused
-            else f"mailha sync resume {name}"
-        )
+        if self._paused:
+            self.node.run(["mailha", "sync", "pause", "--reason", PAUSE_REASON, self._resource])
+        else:
+            self.node.run(["mailha", "sync", "resume", self._resource])
 
 
 class TakeOut(SetService):
@@ -69,17 +85,13 @@ class TakeOut(SetService):
 
     def apply(self) -> None:
         """Set the attribute, and wait for Pacemaker. Raises errors.Failed after a failover."""
-        _require_mail_elsewhere(self._machine, self._service, self.name)
-        command = f"crm_attribute --quiet --node {shlex.quote(self.name)} --name standby"
-        self.node.run(
-            f"{command} --delete; {command} "
-            f"--id {shlex.quote(standby_attribute_id(self.name))} --update on"
-        )
+        _require_mail_elsewhere(self._cluster, self._service, self.name)
+        self._cluster.set_standby(self.name, standby_attribute_id(self.name))
         transitions.wait_for_node(self.node, self.name)
 
 
-def _require_mail_elsewhere(machine: Machine, service: MailService, name: str) -> None:
-    if service.node(pacemaker.status(machine, QUERY_TIMEOUT)) in (None, name):
+def _require_mail_elsewhere(cluster: Cluster, service: MailService, name: str) -> None:
+    if service.node(cluster.status()) in (None, name):
         raise errors.Failed(
             f"{name} must stay in service, because the other node is no longer active",
             remedy="'mailha why' shows the cause",
@@ -88,7 +100,8 @@ def _require_mail_elsewhere(machine: Machine, service: MailService, name: str) -
 
 def require_spare_vote(node: Node) -> None:
     """Raise errors.Failed if the cluster would lose quorum when one node leaves."""
-    votes = quorum.parse_votes(node.run("corosync-quorumtool -s || :"))
+    # The exit code depends on the quorum. Without Corosync there are no votes, so none is spare.
+    votes = quorum.parse_votes(node.attempt(["corosync-quorumtool", "-s"]).stdout)
     if votes.total <= votes.needed:
         raise errors.Failed(
             "rebooting a node would lose quorum and stop the mail server",
@@ -106,7 +119,7 @@ class Reboot(Step):
 
     def __init__(self, machine: Machine, service: MailService, node: Node, name: str) -> None:
         super().__init__(node)
-        self._machine = machine
+        self._cluster = Cluster(local(machine))
         self._service = service
         self._name = name
 
@@ -117,12 +130,12 @@ class Reboot(Step):
     def _boot_id(self) -> str:
         """Return an id of the current boot, or "" while the node does not respond."""
         try:
-            return self.node.query(
-                "cat /proc/sys/kernel/random/boot_id; "
-                "systemctl show --property=UserspaceTimestampMonotonic"
-            )
-        except NodeUnreachable:
+            kernel = self.node.run(["cat", "/proc/sys/kernel/random/boot_id"])
+            # In a container, only systemd starts again.
+            systemd = self.node.run(["systemctl", "show", "--property=UserspaceTimestampMonotonic"])
+        except (NodeUnreachable, CommandFailed):
             return ""
+        return f"{kernel} {systemd}"
 
     def apply(self) -> None:
         """Reboot the node.
@@ -131,23 +144,89 @@ class Reboot(Step):
         within BOOT_TIMEOUT seconds.
         """
         node = self.node
-        _require_mail_elsewhere(self._machine, self._service, self._name)
-        require_spare_vote(local(self._machine))  # only this node's votes count afterwards
+        _require_mail_elsewhere(self._cluster, self._service, self._name)
+        require_spare_vote(self._cluster.node)  # only this node's votes count afterwards
         before = self._boot_id()
         with contextlib.suppress(NodeUnreachable):
-            node.run("systemctl reboot")
+            node.run(["systemctl", "reboot"])
         if not wait_until(BOOT_TIMEOUT, lambda: self._boot_id() not in ("", before)):
             raise errors.Failed(
                 f"{node.name} is not back {BOOT_TIMEOUT / 60:.0f} minutes after its reboot",
                 remedy="check its console",
             )
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
-        node.query("systemctl start --no-block corosync pacemaker")
-        if not wait_until(
-            BOOT_TIMEOUT,
-            lambda: self._name in pacemaker.status(self._machine, QUERY_TIMEOUT).online,
-        ):
+        node.attempt(["systemctl", "start", "--no-block", "corosync", "pacemaker"])
+        if not wait_until(BOOT_TIMEOUT, lambda: self._name in self._cluster.status().online):
             raise errors.Failed(
                 f"{node.name} has booted, but has not joined the cluster",
                 remedy="see 'journalctl -b -u corosync -u pacemaker' there",
             )
+
+
+class WaitForStandby(ClusterStep):
+    """Wait until the standby could take over."""
+
+    def __init__(self, machine: Machine, name: str, ignored: Collection[str]) -> None:
+        super().__init__(machine)
+        self.title = f"wait until {name} can take over"
+        self._name = name
+        self._ignored = [*ignored, *DIFFERENCES]
+
+    def done(self) -> bool:
+        """Return False: apply() does the check."""
+        return False
+
+    def apply(self) -> None:
+        """Wait. Raises errors.Failed with the remaining finding if time runs out."""
+        machine = self._machine
+        deadline = machine.clock.monotonic() + READY_TIMEOUT
+        while True:
+            transitions.wait_for_node(self.node, self._name)
+            try:
+                objection = self._objection()
+            except errors.Failed as error:  # Pacemaker may not answer while a node joins
+                objection = error
+            if objection is None:
+                return
+            if machine.clock.monotonic() > deadline:
+                raise errors.Failed(
+                    f"{self._name} cannot take over: {objection.reason}", remedy=objection.remedy
+                )
+            machine.clock.sleep(10)
+
+    def _objection(self) -> errors.Failed | None:
+        view = roles.read_view(self._machine)
+        if objection := roles.objection(self._machine, view, self._name, self._ignored):
+            return objection
+        # Also wait for the constraint that keeps DRBD from promoting the standby. After the resync,
+        # it may remain until the next monitor operation of the fencing-guard resource.
+        for resource in all_resources(view.situation.cib):
+            name = resource.value("drbd_resource")
+            if resource.agent == mirrors.AGENT and mirrors.node_with_newest_data(
+                view.situation.cib, name
+            ):
+                return errors.Failed(
+                    f"the constraint {mirrors.constraint(name)} blocks its copy",
+                    remedy=f"see 'drbdadm status {name}'",
+                )
+        return None
+
+
+class HandOverUpdate(ClusterStep):
+    """Hand the task over to the other node, because a node cannot watch its own reboot."""
+
+    def __init__(self, machine: Machine, other: Node, ignored: Collection[str]) -> None:
+        super().__init__(machine)
+        self.title = f"reboot; the update continues on {other.name}"
+        self._other = other
+        self._ignored = ignored
+
+    def done(self) -> bool:
+        """Return True if no reboot is required."""
+        return not self.node.exists(REBOOT_FLAG)
+
+    def apply(self) -> None:
+        """Start the unit on the other node. Raises unit.HandedOver or errors.Failed."""
+        unit.hand_over(
+            self._machine, self._other, unit_arguments(self._ignored), f"{self.node.name} reboots"
+        )

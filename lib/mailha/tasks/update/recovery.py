@@ -14,45 +14,52 @@ from mailha.steps.runner import Reporter
 from mailha.steps.switchover import WaitForSync
 from mailha.tasks import roles
 from mailha.tasks.safeguard import Safeguard
-from mailha.tasks.update import upgrades
-from mailha.tasks.update import plan as update
-from mailha.tasks.update import steps as updating
+from mailha.tasks.update import installing, plan, upgrades
 from mailha.tasks.update.plan import Member, UpdatePlan
-from mailha.tasks.update.steps import PauseSync
+from mailha.tasks.update.steps import PauseSync, is_sync_paused
 
 
-def recover(machine: Machine, planned: UpdatePlan, safeguard: Safeguard, say: Reporter,
-            error: errors.MailhaError) -> str:
+def recover(
+    machine: Machine,
+    planned: UpdatePlan,
+    safeguard: Safeguard,
+    say: Reporter,
+    error: errors.MailhaError,
+) -> str:
     """Repair what can be repaired. Return the error, the state of the pair, and what to do."""
     for member in (planned.standby, planned.active):
         # A node that does not answer stays out of service, which the message reports.
         with contextlib.suppress(errors.Failed):
-            if is_taken_out(roles.read_view(machine).situation.cib, member.name) \
-                    and _can_serve(member):
+            if is_taken_out(roles.read_view(machine).situation.cib, member.name) and _can_serve(
+                member
+            ):
                 runner.run([SetService(machine, member.name, in_service=True)], say)
     outcome = safeguard.recover(error)
     with contextlib.suppress(errors.Failed):
         _resume_sync(machine, planned, say)
-    return f"{outcome}. The update has stopped: {_describe_pair(machine, planned)}. Fix the " \
+    return (
+        f"{outcome}. The update has stopped: {_describe_pair(machine, planned)}. Fix the "
         "cause, and run 'mailha update' again."
+    )
 
 
 def _can_serve(member: Member) -> bool:
     """Return True if apt has ended on a node, and has left no vital package incomplete."""
-    if upgrades.is_installing(member.node):
+    if installing.is_installing(member.node):
         return False
-    return all(package.is_complete or package.is_unpacked and not update.is_vital(name, package)
-               for name, package in upgrades.installed(member.node).items())
+    return all(
+        package.is_complete or package.is_unpacked and not plan.is_vital(name, package)
+        for name, package in upgrades.installed(member.node).items()
+    )
 
 
 def _resume_sync(machine: Machine, planned: UpdatePlan, say: Reporter) -> None:
     """Resume config-sync, unless it would copy the files of old packages over those of new ones."""
     nodes = [planned.active.node, planned.standby.node]
-    paused = [node for node in nodes
-              if planned.sync and updating.is_sync_paused(node, planned.sync)]
-    if not paused or any(map(upgrades.is_installing, nodes)):
+    paused = [node for node in nodes if planned.sync and is_sync_paused(node, planned.sync)]
+    if not paused or any(map(installing.is_installing, nodes)):
         return
-    if not update.differing_packages(machine, *map(upgrades.installed, nodes)):
+    if not plan.differing_packages(machine, *map(upgrades.installed, nodes)):
         runner.run([PauseSync(node, planned.sync, paused=False) for node in paused], say)
         runner.run([WaitForSync(machine, planned.sync)], say)
 
@@ -71,6 +78,6 @@ def _describe_pair(machine: Machine, planned: UpdatePlan) -> str:
         elif member.name != view.active:
             states.append(f"{member.name} is in service")
     with contextlib.suppress(errors.Failed):
-        if planned.sync and updating.is_sync_paused(planned.active.node, planned.sync):
+        if planned.sync and is_sync_paused(planned.active.node, planned.sync):
             states.append("config-sync is paused until the update ends")
     return ", and ".join(states)
