@@ -20,10 +20,10 @@ import sample_sites
 from clusterplan import LIMIT
 from mailha.cluster import cib as cib_model
 from mailha.cluster.constraints import started_after
+from mailha.pair.cluster import MODIFY
 from mailha.services.contents import Contents
 from mailha.site import addresses, backup, model, render, service
 from mailha.steps import drbd
-from mailha.steps.cluster import MODIFY
 from mailha.steps.corosync import CommonNetwork, NetworkCard
 from test_examples import OF_OLD, load, machine_with_examples, ready, running
 
@@ -58,7 +58,7 @@ def on_file(machine, command, **more):
 def patched(machine, cib, patch):
     """Apply a patch to a CIB. Return the result, which also stays in /new.xml."""
     clusterplan.write(machine, "/new.xml", cib)
-    on_file(machine, MODIFY, input=str(patch))
+    on_file(machine, " ".join(MODIFY), input=str(patch))
     return machine.path("/new.xml").read_text()
 
 

@@ -29,14 +29,12 @@ class NetworkHost:
         self._virtual = virtual
         self.links = []
 
-    def query(self, script):
-        assert "detect-virt" in script
-        return self._virtual
-
-    def run(self, script):
-        if " link " in script:
+    def run(self, argv, **options):
+        if "systemd-detect-virt" in argv:
+            return self._virtual
+        if "link" in argv:
             return json.dumps(self.links)
-        if "route" in script:
+        if "route" in argv:
             return json.dumps([{"dev": next(iter(self._addresses)), "gateway": "192.0.2.1"}])
         return json.dumps([{"ifname": card, "addr_info": [
             {"local": address, "prefixlen": 24}]} for card, address in self._addresses.items()])

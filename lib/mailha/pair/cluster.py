@@ -28,6 +28,14 @@ class Cluster:
         """Return True if Pacemaker answers on the node."""
         return self.node.succeeds(["cibadmin", "--query", "--local", "--scope", "nodes"])
 
+    def has_joined(self) -> bool:
+        """Return True if Pacemaker answers and lists a node, which takes a while after a boot."""
+        return "uname" in self.node.attempt(["cibadmin", "--query", "--scope", "nodes"]).stdout
+
+    def own_name(self) -> str:
+        """Return the name that the node has in the cluster."""
+        return self.node.run(pacemaker.OWN_NAME)
+
     def configuration(self) -> Cib:
         """Return the configuration section of the CIB."""
         try:
@@ -61,6 +69,13 @@ class Cluster:
     def modify(self, patch: str) -> None:
         """Merge XML into the configuration."""
         self.node.run(MODIFY, stdin=patch, timeout=TIMEOUT)
+
+    def draft(self, patch: str, path: str) -> str:
+        """Save a copy of the CIB on the node, merge XML into that copy, and return the result."""
+        document = self.node.run(["cibadmin", "--query"], timeout=TIMEOUT)
+        self.node.write(path, document, 0o600)
+        self.node.run(["env", f"CIB_file={path}", *MODIFY], stdin=patch, timeout=TIMEOUT)
+        return self.node.run(["cat", path])
 
     def delete(self, tag: str, identifier: str) -> None:
         """Delete an element of the configuration, if it exists."""

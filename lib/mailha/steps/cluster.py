@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import re
 from typing import Callable, Collection, Mapping, Sequence
-from xml.etree import ElementTree
 
 from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import closure, orders
 from mailha.cluster.devices import devices
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
-from mailha.pair.node import Node
+from mailha.pair.node import CommandFailed, Node, ProgramResult
 from mailha.pair.paths import DIRECTORY
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
@@ -25,7 +24,7 @@ from mailha.site import render
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
 from mailha.steps import drbd, transitions
-from mailha.steps.placement import MailPlacement
+from mailha.steps.placement import MailPlacement, is_running_on
 from mailha.steps.state import COMMITTED, STOPPED
 from mailha.steps.step import Step
 from mailha.steps.transitions import SERVING_TIMEOUT, SIMULATION_TIMEOUT
@@ -33,12 +32,28 @@ from mailha.steps.transitions import SERVING_TIMEOUT, SIMULATION_TIMEOUT
 DRAFT = f"{DIRECTORY}/new.xml"
 """A copy of the CIB with the patch applied."""
 
-MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"
+MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"  # LEGACY
+
+GRAPH = f"{DIRECTORY}/graph"
+"""The scheduler's plan for DRAFT."""
+
+_PACKAGES = {
+    "stonith": "fence-agents",
+    "ocf:mailha": "mailha",
+    "ocf:linbit": "drbd-utils",
+    "ocf:pacemaker": "pacemaker",
+}
+"""The packages of the agents that are not in resource-agents."""
+
+_OTHER_PACKAGE_NAMES = {
+    "resource-agents": " (on Ubuntu: resource-agents-extra)",
+    "drbd-utils": " (in LINBIT's repository: drbd-pacemaker)",
+}
 
 
 def is_old_pacemaker(node: Node) -> bool:
-    """Return True if Pacemaker is older than 2.1."""
-    version = re.search(r"(\d+)\.(\d+)", node.run("crm_mon --version || :"))
+    """Return True if Pacemaker is older than 2.1; False if it is not installed yet."""
+    version = re.search(r"(\d+)\.(\d+)", node.attempt(["crm_mon", "--version"]).stdout)
     return version is not None and (int(version[1]), int(version[2])) < (2, 1)
 
 
@@ -47,35 +62,20 @@ def require_agents(nodes: Sequence[Node], agents: Collection[str]) -> None:
 
     agents: names such as "ocf:heartbeat:IPaddr2" or "stonith:fence_ipmi".
     """
-    paths = {
-        f"/usr/sbin/{name}"
-        if standard == "stonith"
-        else f"/usr/lib/ocf/resource.d/{name.replace(':', '/')}"
-        for agent in agents
-        for standard, _, name in [agent.partition(":")]
-        if standard in ("stonith", "ocf")
-    }
+    packages = {}
+    for agent in agents:
+        standard, _, name = agent.partition(":")
+        package = _PACKAGES.get(agent.rpartition(":")[0], "resource-agents")
+        if standard == "stonith":
+            packages[f"/usr/sbin/{name}"] = package
+        elif standard == "ocf":
+            packages[f"/usr/lib/ocf/resource.d/{name.replace(':', '/')}"] = package
     for node in nodes:
-        for path in sorted(paths):
-            if not node.test(f"[ -x {path} ]"):
-                package = (
-                    "mailha"
-                    if "/mailha/" in path
-                    else "drbd-utils"
-                    if "/linbit/" in path
-                    else "pacemaker"
-                    if "/pacemaker/" in path
-                    else "fence-agents"
-                    if "/sbin/" in path
-                    else "resource-agents"
-                )
-                elsewhere = {
-                    "resource-agents": " (on Ubuntu: resource-agents-extra)",
-                    "drbd-utils": " (in LINBIT's repository: drbd-pacemaker)",
-                }
+        for path, package in sorted(packages.items()):
+            if not node.succeeds(["test", "-x", path]):
                 raise errors.Failed(
                     f"{path} does not exist on {node.name}",
-                    remedy=install_hint(node, package) + elsewhere.get(package, ""),
+                    remedy=install_hint(node, package) + _OTHER_PACKAGE_NAMES.get(package, ""),
                 )
 
 
@@ -84,12 +84,8 @@ def draft(node: Node, patch: Patch) -> str:
 
     Raises errors.Failed if the result is not valid.
     """
-    document = node.run(
-        f"umask 077; mkdir -p {DIRECTORY}; cibadmin --query >{DRAFT}\n"
-        f"CIB_file={DRAFT} {MODIFY}; cat {DRAFT}",
-        stdin=str(patch),
-        timeout=SIMULATION_TIMEOUT,
-    )
+    node.make_directory(DIRECTORY, 0o700)
+    document = Cluster(node).draft(str(patch), DRAFT)
     render.validate(document)
     return document
 
@@ -100,36 +96,47 @@ def require_harmless(node: Node, patch: Patch, allowed_resources: Collection[str
     allowed_resources: the resources that Pacemaker may start, stop or move.
     """
     draft(node, patch)
-    if (
-        "invalid transition"
-        in node.query(
-            f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
-            '--node-fail "$(crm_node --name)" 2>&1 || :',
-            timeout=SIMULATION_TIMEOUT,
-        ).lower()
-    ):
+    if _has_ordering_loop(node):
         raise errors.Failed(
             "the new constraints would create an ordering loop, so no failover would be possible",
             remedy="order the disks before all other "
             f"resources; {DRAFT} contains the simulated configuration",
         )
-    graph = f"{DIRECTORY}/graph"
-    transition = node.run(
-        f"umask 077; crm_simulate --quiet --run --xml-file {DRAFT} --save-graph {graph}"
-        f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}",
-        timeout=SIMULATION_TIMEOUT,
-    )
-    affected = {
-        action.resource or f"{action.operation} {action.node}"
-        for action in scheduler.parse(transition.encode()).actions
-        if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
-    } - {*patch.resources(), *allowed_resources}
+    affected = _affected_by_draft(node) - {*patch.resources(), *allowed_resources}
+    node.remove(GRAPH, DRAFT)
     if affected:
         raise errors.Failed(
             f"Pacemaker would also start, stop or move {errors.join_names(sorted(affected))}",
             remedy="see 'crm_mon -1rf' and 'mailha check', and run 'mailha setup' again when the "
             "cluster is idle",
         )
+
+
+def _has_ordering_loop(node: Node) -> bool:
+    """Return True if Pacemaker could not order the actions of a failover in DRAFT."""
+    result = _simulate(node, "--simulate", "--node-fail", Cluster(node).own_name())
+    return "invalid transition" in (result.stdout + result.stderr).lower()
+
+
+def _affected_by_draft(node: Node) -> set[str]:
+    """Return the resources and the nodes on which Pacemaker would act if DRAFT were loaded."""
+    node.write(GRAPH, "", 0o600)  # the plan contains the parameters, which may be secret
+    result = _simulate(node, "--run", "--save-graph", GRAPH)
+    graph = node.read(GRAPH)
+    if not graph:
+        reason = errors.one_line(result.stderr)
+        raise CommandFailed(f"on {node.name}: crm_simulate cannot simulate {DRAFT}: {reason}")
+    affected = set()
+    for action in scheduler.parse(graph.encode()).actions:
+        if not action.pseudo and action.operation not in ("monitor", "notify", "cancel"):
+            affected.add(action.resource or f"{action.operation} {action.node}")
+    return affected
+
+
+def _simulate(node: Node, *options: str) -> ProgramResult:
+    """Run the scheduler on DRAFT. It may exit with an error although it has a result."""
+    command = ["crm_simulate", "--quiet", "--xml-file", DRAFT, *options]
+    return node.attempt(command, timeout=SIMULATION_TIMEOUT)
 
 
 def wait_for_devices(node: Node) -> None:
@@ -165,7 +172,7 @@ class ApplyPatch(Step):
         """Simulate the patch, apply it, and wait for Pacemaker."""
         patch = self._patch()
         require_harmless(self.node, patch)
-        self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION_TIMEOUT)
+        Cluster(self.node).modify(str(patch))
         transitions.wait_for(self.node, patch.resources())
 
 
@@ -182,38 +189,32 @@ class ChangeResources(Step):
 
     def done(self) -> bool:
         """Return True if the resources already have the new values."""
-        return all(
-            resource.value(name) == value
-            for resource in all_resources(Cluster(self.node).configuration())
-            for name, value in self._values.get(resource.identifier, {}).items()
-        )
+        for resource in all_resources(Cluster(self.node).configuration()):
+            for name, value in self._values.get(resource.identifier, {}).items():
+                if resource.value(name) != value:
+                    return False
+        return True
 
     def _restarted(self) -> set[str]:
         return closure(self._values, orders(Cluster(self.node).configuration()))
 
     def simulate(self) -> Patch:
         """Return the patch. Raises errors.Failed if it would restart unrelated resources."""
-        running, patch = Cluster(self.node).configuration(), Patch(old=is_old_pacemaker(self.node))
+        running = Cluster(self.node).configuration()
+        patch = Patch(old=is_old_pacemaker(self.node))
         for name, values in self._values.items():
             render.set_parameters(patch, running, name, values)
+        allowed = self._restarted()
         # Pacemaker may restart a failing fencing device at any time, so allow that, too.
-        require_harmless(
-            self.node,
-            patch,
-            [
-                *self._restarted(),
-                *(
-                    resource.identifier
-                    for resource in all_resources(running)
-                    if resource.standard == "stonith"
-                ),
-            ],
-        )
+        for resource in all_resources(running):
+            if resource.standard == "stonith":
+                allowed.add(resource.identifier)
+        require_harmless(self.node, patch, allowed)
         return patch
 
     def apply(self) -> None:
         """Simulate the patch, apply it, and wait for Pacemaker."""
-        self.node.run(MODIFY, stdin=str(self.simulate()), timeout=SIMULATION_TIMEOUT)
+        Cluster(self.node).modify(str(self.simulate()))
         transitions.wait_for(self.node, self._restarted())
 
 
@@ -230,38 +231,28 @@ class LoadSite(Step):
         """Return True if the cluster has the site's group. After a boot, wait for the cluster."""
         if not self.node.exists(COMMITTED):
             return False
-        wait_until(
-            SIMULATION_TIMEOUT,
-            lambda: self.node.test("cibadmin --query --scope nodes | grep uname"),
-        )
+        wait_until(SIMULATION_TIMEOUT, Cluster(self.node).has_joined)
         return has_element(self.node, self._site.contents.group)
 
     def apply(self) -> None:
         """Apply the patch."""
         patch = render.new_pair(self._site, old=is_old_pacemaker(self.node))
-        render.first_start(patch, self._site, self.node.run("date -u -d '1 hour' +%FT%TZ"))
-        self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION_TIMEOUT)
+        expiry = self.node.run(["date", "-u", "-d", "1 hour", "+%FT%TZ"])
+        render.first_start(patch, self._site, expiry)
+        Cluster(self.node).modify(str(patch))
 
 
 def serving_node(node: Node, site: Site) -> str:
     """Return the node that is running all of a site's resources, or "" if there is none."""
-    required = {
-        resource.name
-        for resource in render.start_order(site)
-        if site.needs_database or resource is not site.database
-    } | {site.sync}
-    status = ElementTree.fromstring(node.query("crm_mon -1r --output-as=xml") or "<none/>")
-    started = {
-        element.get("id"): place.get("name", "")
-        for element in status.iter("resource")
-        for place in element.findall("node")
-        if element.get("id") in required
-        and element.get("role") == "Started"
-        and element.get("failed") != "true"
-        and element.get("pending") in (None, "Monitoring")
-    }
-    places = set(started.values())
-    return places.pop() if len(started) == len(required) and len(places) == 1 else ""
+    required = {site.sync}
+    for resource in render.start_order(site):
+        if site.needs_database or resource is not site.database:
+            required.add(resource.name)
+    status = Cluster(node).status()
+    for name in status.nodes:
+        if is_running_on(status, required, name):
+            return name
+    return ""
 
 
 class WaitForSite(Step):
@@ -279,16 +270,20 @@ class WaitForSite(Step):
 
     def apply(self) -> str:
         """Wait, and remove the constraint."""
-        if not wait_until(SERVING_TIMEOUT, lambda: serving_node(self.node, self._site)):
+        if not wait_until(SERVING_TIMEOUT, self._is_serving):
             raise errors.Failed(
                 f"{self._site.title} is not running in the cluster after {SERVING_TIMEOUT:.0f} s",
                 remedy="'mailha check' and 'crm_mon -1rf' show why",
             )
-        self.node.run(
-            f"rm -f {STOPPED}; cibadmin --delete --xml-text "
-            f"'<rsc_location id=\"{render.first_start_name(self._site)}\"/>'"
-        )
+        self.node.remove(STOPPED)
+        Cluster(self.node).delete("rsc_location", render.first_start_name(self._site))
         return f"Clients are being served again, at {self._site.ip}."
+
+    def _is_serving(self) -> bool:
+        try:
+            return bool(serving_node(self.node, self._site))
+        except CommandFailed:  # a busy Pacemaker may not answer
+            return False
 
 
 class GuardProducts(Step):
@@ -307,7 +302,7 @@ class GuardProducts(Step):
     def apply(self) -> None:
         """Write the guards, and verify that systemd applies them."""
         for resource in self._resources:
-            self.node.run(f"mailha guards on {resource}")
+            self.node.run(["mailha", "guards", "on", resource])
 
 
 class Switchover(Step):

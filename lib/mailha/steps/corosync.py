@@ -8,11 +8,12 @@ import json
 import os
 import re
 import secrets
-from typing import Callable, NamedTuple, Sequence
+from typing import Any, Callable, NamedTuple, Sequence
 
 from mailha.cluster import boot, quorum
 from mailha.common import errors
-from mailha.pair.node import Node
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import NO_SUCH_PROGRAM, Node
 from mailha.pair.waiting import wait_until
 from mailha.steps.step import Step
 
@@ -21,6 +22,8 @@ KEY = "/etc/corosync/authkey"
 
 CIB = "/var/lib/pacemaker/cib"
 """Where each node keeps the cluster configuration."""
+
+UNITS = ("corosync", "pacemaker")
 
 MAX_LINKS = 2
 """The maximum number of networks that Corosync uses."""
@@ -60,12 +63,12 @@ class CommonNetwork(NamedTuple):
 
 def cards(host: Node) -> list[NetworkCard]:
     """Return the addresses of a machine. The interface of the default route comes first."""
-    addresses = [
-        NetworkCard(link["ifname"], ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}"))
-        for link in json.loads(host.run("ip -json -4 address show scope global"))
-        for info in link.get("addr_info", [])
-        if info.get("local") and not info.get("secondary")
-    ]
+    addresses = []
+    for link in _ip(host, "-4", "address", "show", "scope", "global"):
+        for info in link.get("addr_info", []):
+            if info.get("local") and not info.get("secondary"):
+                interface = ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}")
+                addresses.append(NetworkCard(link["ifname"], interface))
     default_interface = _default_route(host).get("dev", "")
     return sorted(addresses, key=lambda card: card.name != default_interface)
 
@@ -76,27 +79,21 @@ def common_networks(hosts: Sequence[Node]) -> list[CommonNetwork]:
     Docker and libvirt bridges are left out, because they do not connect the machines. They
     usually have the same address on every machine.
     """
-    by_host = [
-        {card.interface.network: card for card in reversed(_external_cards(host))} for host in hosts
-    ]
-    networks = [
-        CommonNetwork(
-            card.interface.network,
-            tuple(host_cards[card.interface.network] for host_cards in by_host),
-        )
-        for card in cards(hosts[0])
-        if all(card.interface.network in host_cards for host_cards in by_host)
-    ]
-    return [
-        network
-        for network in networks
-        if len({card.interface for card in network.cards}) == len(hosts)
-    ]
+    by_host = []
+    for host in hosts:
+        by_host.append({card.interface.network: card for card in reversed(_external_cards(host))})
+    networks = []
+    for own_card in cards(hosts[0]):
+        network = own_card.interface.network
+        connected = tuple(by_network[network] for by_network in by_host if network in by_network)
+        if len({card.interface for card in connected}) == len(hosts):
+            networks.append(CommonNetwork(network, connected))
+    return networks
 
 
 def _external_cards(host: Node) -> list[NetworkCard]:
     """Return the addresses of a machine, except on bridges without a physical interface."""
-    links = json.loads(host.run("ip -json -details link show"))
+    links = _ip(host, "-details", "link", "show")
     kinds = {link["ifname"]: link.get("linkinfo", {}).get("info_kind") for link in links}
     # In a container the external interface is a veth, too, so the default route's always counts.
     external = {
@@ -115,13 +112,19 @@ def gateway(host: Node) -> str:
 
 def _default_route(host: Node) -> dict[str, str]:
     """Return a machine's default route as `ip` reports it, or {} if there is none."""
-    routes: list[dict[str, str]] = json.loads(host.run("ip -json -4 route show default") or "[]")
+    routes = _ip(host, "-4", "route", "show", "default")
     return routes[0] if routes else {}
+
+
+def _ip(host: Node, *arguments: str) -> list[dict[str, Any]]:
+    """Return the objects that `ip` lists."""
+    return list(json.loads(host.run(["ip", "-json", *arguments]) or "[]"))
 
 
 def is_virtual(node: Node) -> bool:
     """Return True if a node is a virtual machine."""
-    return node.query("systemd-detect-virt --vm") not in ("", "none")
+    hypervisor = node.run(["systemd-detect-virt", "--vm"], accept=(0, 1, NO_SUCH_PROGRAM))
+    return hypervisor not in ("", "none")
 
 
 def render_config(hosts: Sequence[Node], links: Sequence[CommonNetwork]) -> str:
@@ -156,7 +159,7 @@ nodelist {{
 
 def settings(node: Node) -> dict[str, str]:
     """Return the values in the corosync.conf of a node, by their dotted names."""
-    return quorum.settings(node.query(f"cat {FILE}"))[0]
+    return quorum.settings(node.read(FILE) or "")[0]
 
 
 def split_section(text: str, name: str) -> tuple[str, str, str]:
@@ -183,30 +186,21 @@ def split_section(text: str, name: str) -> tuple[str, str, str]:
 
 def edit(nodes: Sequence[Node], change: Callable[[str], str]) -> None:
     """Change corosync.conf on both nodes, and reload Corosync. Raises errors.Failed."""
-    texts = [change(node.run(f"cat {FILE}") + "\n") for node in nodes]
+    texts = [change(node.run(["cat", FILE]) + "\n") for node in nodes]
     for node, changed in zip(nodes, texts):
         node.rewrite(FILE, changed)
-    nodes[0].run("corosync-cfgtool -R >&2")
-
-
-def members(host: Node) -> set[str]:
-    """Return the nodes that a machine sees online. The set is empty if no cluster is running."""
-    output = host.query(
-        "timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
-        "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'"
-    )
-    return set(output.split())
+    nodes[0].run(["corosync-cfgtool", "-R"])
 
 
 def is_up(hosts: Sequence[Node]) -> bool:
     """Return True if the machines already form a cluster."""
     names = {host.name for host in hosts}
-    return all(members(host) == names for host in hosts)
+    return all(Cluster(host).nodes_in_service() == names for host in hosts)
 
 
 def both_online(nodes: Sequence[Node]) -> bool:
     """Return True if each node sees two nodes online and in service, regardless of name."""
-    return all(len(members(node)) == 2 for node in nodes)
+    return all(len(Cluster(node).nodes_in_service()) == 2 for node in nodes)
 
 
 def require_both(nodes: Sequence[Node]) -> None:
@@ -233,16 +227,14 @@ class ConfigureCorosync(Step):
 
     def done(self) -> bool:
         """Return True if the node has both nodes' addresses, and the first node's key."""
-        configured = set(
-            re.findall(r"^\s*ring\d_addr:\s*(\S+)", self.node.query(f"cat {FILE}"), re.MULTILINE)
-        )
-        expected = {
-            str(card.interface.ip) for link in self._links[:MAX_LINKS] for card in link.cards
-        }
-        own_key, first_key = (
-            node.query(f"sha256sum {KEY}") for node in (self.node, self._nodes[0])
-        )
-        return configured == expected and own_key == first_key != ""
+        configured = re.findall(r"(?m)^\s*ring\d_addr:\s*(\S+)", self.node.read(FILE) or "")
+        expected: set[str] = set()
+        for link in self._links[:MAX_LINKS]:
+            expected.update(str(card.interface.ip) for card in link.cards)
+        if set(configured) != expected:
+            return False
+        key = self.node.read(KEY)
+        return key is not None and key == self._nodes[0].read(KEY)
 
     def apply(self) -> None:
         """Write the key and the configuration.
@@ -251,22 +243,25 @@ class ConfigureCorosync(Step):
         """
         require_no_resources(self.node)
         first = self._nodes[0]
-        key, configuration = (
-            (secrets.token_hex(128), render_config(self._nodes, self._links))
-            if self.node is first
-            else (first.run(f"cat {KEY}"), first.run(f"cat {FILE}") + "\n")
-        )
+        if self.node is first:
+            key = secrets.token_hex(128)
+            configuration = render_config(self._nodes, self._links)
+        else:
+            key = first.run(["cat", KEY])
+            configuration = first.run(["cat", FILE]) + "\n"
         self.node.back_up(FILE)
         self.node.back_up(KEY)
         # Debian starts a one-node cluster, "node1", when the packages are installed. Remove it.
-        self.node.run(f"systemctl stop pacemaker corosync; rm -f {CIB}/cib*", timeout=STOP_TIMEOUT)
+        self.node.run(["systemctl", "stop", "pacemaker", "corosync"], timeout=STOP_TIMEOUT)
+        old_files = [f"{CIB}/{name}" for name in self.node.names(CIB) if name.startswith("cib")]
+        self.node.remove(*old_files)
         self.node.write(KEY, key, 0o400)
         self.node.write(FILE, configuration)
 
 
 def require_no_resources(node: Node) -> None:
     """Raise errors.Failed if a node is in a cluster with resources."""
-    if node.test(f"grep -q '<primitive' {CIB}/cib.xml"):
+    if "<primitive" in (node.read(f"{CIB}/cib.xml") or ""):
         raise errors.Failed(
             f"{node.name} has resources from another cluster",
             remedy="if that is the mail cluster, start Pacemaker; otherwise add "
@@ -281,18 +276,17 @@ class StartCluster(Step):
 
     def done(self) -> bool:
         """Return True if both units are enabled and active."""
-        return self.node.test(
-            "for unit in corosync pacemaker; do systemctl is-enabled --quiet "
-            "$unit; systemctl is-active --quiet $unit; done"
-        )
+        return all(self._is("enabled", unit) and self._is("active", unit) for unit in UNITS)
 
     def apply(self) -> None:
         """Enable and start both units."""
-        self.node.run(
-            "for unit in corosync pacemaker; do systemctl is-enabled --quiet $unit "
-            "|| systemctl enable --quiet $unit; done\nsystemctl start corosync pacemaker",
-            timeout=STOP_TIMEOUT,
-        )
+        for unit in UNITS:
+            if not self._is("enabled", unit):
+                self.node.run(["systemctl", "enable", "--quiet", unit], timeout=STOP_TIMEOUT)
+        self.node.run(["systemctl", "start", *UNITS], timeout=STOP_TIMEOUT)
+
+    def _is(self, state: str, unit: str) -> bool:
+        return self.node.succeeds(["systemctl", f"is-{state}", "--quiet", unit])
 
 
 class DelayBoot(Step):
@@ -306,7 +300,8 @@ class DelayBoot(Step):
 
     def apply(self) -> None:
         """Enable the unit."""
-        self.node.run(f"systemctl enable --quiet {boot.UNIT}; sync {os.path.dirname(boot.LINK)}")
+        self.node.run(["systemctl", "enable", "--quiet", boot.UNIT])
+        self.node.run(["sync", os.path.dirname(boot.LINK)])
 
 
 class WaitForCluster(Step):

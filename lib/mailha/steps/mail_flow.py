@@ -68,4 +68,5 @@ class RequireMail(ClusterStep):
         # An old fault hides the tests behind it, and makes the queue grow.
         return fault.kind != QUEUE and any(
             (test.kind, test.target, test.state) == (fault.kind, fault.target, OK)
-            for test in self._before)
+            for test in self._before
+        )

@@ -11,7 +11,7 @@ the agents' version check, DRBD's constraint, fencing, and a node that is out of
 from __future__ import annotations
 
 import time
-from typing import Sequence
+from typing import Iterable, Sequence
 
 from mailha.check.outages import FATAL_EXIT_CODE, is_barring
 from mailha.cluster import constraints, pacemaker
@@ -50,6 +50,15 @@ def pending_switchover(configuration: Cib, service: MailService) -> str:
     return next((test.get("value", "") for test in constraint.iter("expression")), "")
 
 
+def is_running_on(status: Status, resources: Iterable[str], node: str) -> bool:
+    """Return True if all resources have started on a node, and none has failed or is stopping."""
+    for name in resources:
+        is_placed = node in status.places.get(name, ())
+        if not is_placed or name in status.failed or name in status.changing:
+            return False
+    return True
+
+
 class MailPlacement:
     """Controls on which node the mail services run. Each method can raise errors.Failed.
 
@@ -81,14 +90,7 @@ class MailPlacement:
     def serving(self, status: Status) -> str:
         """Return the node that runs the mail server, the MTA and the address; "" if none does."""
         node = self.service.node(status) or ""
-        for name in self._needed:
-            if (
-                node not in status.places.get(name, ())
-                or name in status.failed
-                or name in status.changing
-            ):
-                return ""
-        return node
+        return node if is_running_on(status, self._needed, node) else ""
 
     def wait(self) -> Status:
         """Wait until the services run or Pacemaker has given up, and return the status."""

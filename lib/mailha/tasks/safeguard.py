@@ -86,8 +86,11 @@ class Safeguard:
                 raise error
             objection = roles.objection(machine, roles.read_view(machine), home, _tolerated())
             if objection:
-                raise errors.Failed(f"mail does not flow on {node}, and cannot return to {home}: "
-                                    f"{objection.reason}", remedy=objection.remedy)
+                raise errors.Failed(
+                    f"mail does not flow on {node}, and cannot return to {home}: "
+                    f"{objection.reason}",
+                    remedy=objection.remedy,
+                )
             self._apply(SwitchOverTo(machine, placement.service, home))
         self._apply(self.check)
 
@@ -100,6 +103,9 @@ def _tolerated() -> list[str]:
 
     Older software and an outdated disk do.
     """
-    differences = [kind.name for kind in catalog.KINDS
-                   if kind.effect == effects.PARTIAL_SITE and kind is not catalog.VERSION_DIFFERS]
+    differences = [
+        kind.name
+        for kind in catalog.KINDS
+        if kind.effect == effects.PARTIAL_SITE and kind is not catalog.VERSION_DIFFERS
+    ]
     return [CONFIG_SYNC, catalog.FAILED_TOO_OFTEN.name, *differences]

@@ -64,8 +64,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 def _show(machine: Machine, terminal: Terminal) -> None:
     ordered, now = schedule.read(cib.read(machine, schedule.TIMEOUT)), machine.clock.wall()
     if ordered is None:
-        terminal.say("The regular switchover is off. To turn it on, for example: mailha schedule "
-                     "Sunday 03:00")
+        terminal.say(
+            "The regular switchover is off. To turn it on, for example: mailha schedule "
+            "Sunday 03:00"
+        )
         return
     if ordered.running:
         state = f"The mail is moving to {ordered.running} now."

@@ -11,7 +11,7 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.steps import runner
 from mailha.tasks import arguments, roles, task, unit
-from mailha.tasks.takeover import plan as takeover
+from mailha.tasks.takeover import plan
 from mailha.tasks.takeover.steps import FencePeer
 
 DESCRIPTION = """\
@@ -22,8 +22,11 @@ name; --yes does not skip that. The command refuses if the other node responds i
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
-    parser.add_argument(takeover.ACCEPT_DATA_LOSS_OPTION, action="store_true", help="use this "
-                        "node's DRBD copy although the other node may have newer mail")
+    parser.add_argument(
+        plan.ACCEPT_DATA_LOSS_OPTION,
+        action="store_true",
+        help="use this node's DRBD copy although the other node may have newer mail",
+    )
     arguments.add_task_options(parser)
 
 
@@ -36,43 +39,55 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     """Take over. Raises errors.Failed."""
     if task.follow_if_running(machine, terminal, options):
         return
-    takeover.wait_for_boot(machine, terminal.say)
+    plan.wait_for_boot(machine, terminal.say)
     view = roles.read_view(machine)
     here = view.situation.here
     other = roles.other_node(view, here)
     if options.in_unit:
-        unit.run_steps(machine, lambda: takeover.steps(machine, view), terminal.line)
+        unit.run_steps(machine, lambda: plan.steps(machine, view), terminal.line)
         return
-    takeover.require_alone(machine, view, other)
-    risk = takeover.data_loss_risk(machine, view, other)
+    plan.require_alone(machine, view, other)
+    risk = plan.data_loss_risk(machine, view, other)
     if risk and not options.accept_data_loss:
-        raise errors.Failed(f"{risk}, so mail may be missing",
-                            remedy=f"start {other} if you can; if it is lost, run: mailha takeover "
-                                   f"{takeover.ACCEPT_DATA_LOSS_OPTION}")
+        raise errors.Failed(
+            f"{risk}, so mail may be missing",
+            remedy=f"start {other} if you can; if it is lost, run: mailha takeover "
+            f"{plan.ACCEPT_DATA_LOSS_OPTION}",
+        )
 
     def confirm() -> None:
         """Have the administrator confirm that the other node is off, because fencing failed."""
         _explain_manual_fencing(terminal, other)
-        if questions.read(f"type '{other}' to confirm that it is off: ",
-                          "run the command in a terminal").lower() != other.lower():
+        prompt = f"type '{other}' to confirm that it is off: "
+        if questions.read(prompt, "run the command in a terminal").lower() != other.lower():
             raise errors.Failed(f"that is not '{other}', so nothing was started")
-        takeover.require_alone(machine, roles.read_view(machine), other)
+        plan.require_alone(machine, roles.read_view(machine), other)
 
     fencing = FencePeer(machine, other, confirm)
-    loss = f" Mail that only {other} has will be missing. When {other} returns, DRBD keeps the " \
-        "two copies separate: see 'man mailha-drbd', Split brain." if risk else ""
-    if task.confirm_plan(terminal, options,
-                         f"{here} will run the mail service without {other}.{loss}",
-                         [fencing, *takeover.steps(machine, view)]):
+    introduction = f"{here} will run the mail service without {other}."
+    if risk:
+        introduction += (
+            f" Mail that only {other} has will be missing. When {other} returns, DRBD keeps the "
+            "two copies separate: see 'man mailha-drbd', Split brain."
+        )
+    if task.confirm_plan(terminal, options, introduction, [fencing, *plan.steps(machine, view)]):
         runner.run([fencing], terminal.line)
         task.launch(machine, terminal, ["takeover"])
 
 
 def _explain_manual_fencing(terminal: Terminal, other: str) -> None:
-    terminal.say(f"{other} cannot be fenced. If it is still running, both nodes will write to the "
-                 "mail disk and destroy it. One of these must be true:")
-    terminal.items([
-        ("  -", f"You have unplugged all power cables of {other}, or see that it has no power."),
-        ("  -", "You have turned off all its outlets, and the PDU reports them as off."),
-        ("  -", f"The hypervisor reports {other} as off, or the storage denies it access.")])
+    terminal.say(
+        f"{other} cannot be fenced. If it is still running, both nodes will write to the "
+        "mail disk and destroy it. One of these must be true:"
+    )
+    terminal.items(
+        [
+            (
+                "  -",
+                f"You have unplugged all power cables of {other}, or see that it has no power.",
+            ),
+            ("  -", "You have turned off all its outlets, and the PDU reports them as off."),
+            ("  -", f"The hypervisor reports {other} as off, or the storage denies it access."),
+        ]
+    )
     terminal.say("It is not enough that ping or SSH fails, or that the screen is black.")

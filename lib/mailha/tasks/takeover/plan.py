@@ -35,10 +35,13 @@ def wait_for_boot(machine: Machine, say: Reporter) -> None:
     """Wait if the cluster is still starting on this node, as in the first minute after a boot."""
 
     def is_starting() -> bool:
+        if isinstance(gather.read_view(machine), View):
+            return False
+        node = local(machine)
         # Look for the job first. In the other order, a job that ends in between would be missed.
-        return not isinstance(gather.read_view(machine), View) and local(machine).test(
-            "systemctl list-jobs | grep -q pacemaker || systemctl --quiet is-active pacemaker"
-        )
+        if "pacemaker" in node.attempt(["systemctl", "list-jobs"]).stdout:
+            return True
+        return node.succeeds(["systemctl", "--quiet", "is-active", "pacemaker"])
 
     if is_starting():
         say("Waiting for the cluster to start on this node. That takes about a minute.")
@@ -72,36 +75,35 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
 
 
 def _find_sign_of_life(machine: Machine, view: View, other: str) -> str:
-    if pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower()) in (
-        pacemaker.ONLINE,
-        pacemaker.STOPPED,
-    ):
+    state = pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower())
+    if state in (pacemaker.ONLINE, pacemaker.STOPPED):
         return "it is a Corosync member"
     if _drbd_resources(view) and any(
         mirror.peer for mirror in drbd.status(machine, QUERY_TIMEOUT).values()
     ):
         return "DRBD is connected to it"
-    _, nodes, _ = quorum.settings(view.situation.corosync)
-    candidates = [
-        value
-        for node in nodes
-        if other.lower() in (node.get("name", "").lower(), node.get("ring0_addr"))
-        for key, value in node.items()
-        if key.endswith("_addr")
-    ]
-    local_addresses = machine.sockets.local_addresses()
-    addresses = [
-        address
-        for address in dict.fromkeys([*candidates, other, view.service.address])
-        if address and address not in local_addresses
-    ]
+    addresses = _possible_addresses(machine, view, other)
+    probes = []
     with ThreadPoolExecutor(len(addresses) * (1 + len(PORTS))) as executor:
-        probes = [
-            (address, executor.submit(_responds, machine, address, port))
-            for address in addresses
-            for port in (0, *PORTS)
-        ]
-    return next((f"{address} responds" for address, probe in probes if probe.result()), "")
+        for address in addresses:
+            for port in (0, *PORTS):
+                probes.append((address, executor.submit(_responds, machine, address, port)))
+    for address, probe in probes:
+        if probe.result():
+            return f"{address} responds"
+    return ""
+
+
+def _possible_addresses(machine: Machine, view: View, other: str) -> list[str]:
+    """Return the addresses at which the other node may respond."""
+    _, nodes, _ = quorum.settings(view.situation.corosync)
+    addresses = []
+    for node in nodes:
+        if other.lower() in (node.get("name", "").lower(), node.get("ring0_addr")):
+            addresses += [value for key, value in node.items() if key.endswith("_addr")]
+    addresses += [other, view.service.address]
+    own = machine.sockets.local_addresses()
+    return [address for address in dict.fromkeys(addresses) if address and address not in own]
 
 
 def _responds(machine: Machine, address: str, port: int) -> bool:
@@ -140,18 +142,8 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
     running_mirrors = drbd.status(machine, QUERY_TIMEOUT) if _drbd_resources(view) else {}
     risks = []
     for name in _drbd_resources(view):
-        # If the resource is down, ask drbdadm, which then reads the metadata. DRBD 8.4 prints
-        # "OWN/PEER" for each volume.
-        states = (
-            set(running_mirrors[name].own)
-            if name in running_mirrors
-            else {
-                line.partition("/")[0]
-                for line in machine.children.run(["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT)
-                .stdout.decode()
-                .split()
-            }
-        )
+        mirror = running_mirrors.get(name)
+        states = set(mirror.own) if mirror else _stored_disk_states(machine, name)
         unusable = states - {drbd.UP_TO_DATE, "Consistent", "Outdated"}
         if unusable or not states:
             raise errors.Failed(
@@ -164,9 +156,7 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
             risks.append(
                 f"this node's copy of the DRBD resource '{name}' is older than the copy on {other}"
             )
-        elif not node_with_newest_data and not (
-            name in running_mirrors and running_mirrors[name].is_up_to_date
-        ):
+        elif not node_with_newest_data and not (mirror and mirror.is_up_to_date):
             risks.append(
                 f"this node's copy of the DRBD resource '{name}' may be older than the "
                 f"copy on {other}"
@@ -174,13 +164,21 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
     return next(iter(risks), "")
 
 
+def _stored_disk_states(machine: Machine, name: str) -> set[str]:
+    """Return the disk states in the metadata of a DRBD resource that is down."""
+    output = machine.children.run(["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT).stdout
+    # DRBD 8.4 prints "OWN/PEER" for each volume.
+    return {line.partition("/")[0] for line in output.decode().split()}
+
+
 def steps(machine: Machine, view: View) -> list[Step]:
     """Return the steps that start the mail service once the other node is off."""
     here = view.situation.here
-    return [
-        RaiseEpoch(machine),
-        *(UseLocalCopy(machine, name, here) for name in _drbd_resources(view)),
-        ContinueAlone(machine),
-        *[SetService(machine, here, in_service=True)] * (here in view.situation.status.standby),
-        WaitForMail(machine, view.service),
-    ]
+    planned: list[Step] = [RaiseEpoch(machine)]
+    for name in _drbd_resources(view):
+        planned.append(UseLocalCopy(machine, name, here))
+    planned.append(ContinueAlone(machine))
+    if here in view.situation.status.standby:
+        planned.append(SetService(machine, here, in_service=True))
+    planned.append(WaitForMail(machine, view.service))
+    return planned

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import Callable
 
 from mailha.cluster import cib, mirrors, pacemaker
@@ -13,9 +12,9 @@ from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed
 from mailha.pair.waiting import wait_until
 from mailha.site.service import MailService
-from mailha.steps import transitions
 from mailha.steps.placement import MailPlacement
 from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep
+from mailha.steps.transitions import SERVING_TIMEOUT, SIMULATION_TIMEOUT
 
 FENCING_TIMEOUT = 60
 """Timeout for the fencing devices, in seconds."""
@@ -44,17 +43,15 @@ class FencePeer(ClusterStep):
 
     def apply(self) -> str:
         """Fence the node, or confirm that it is off."""
-        peer, remark = shlex.quote(self._peer), f"{self._peer} is powered off."
+        fence = ["stonith_admin", "--fence", self._peer, "--timeout", str(FENCING_TIMEOUT)]
         try:
-            self.node.run(
-                f"stonith_admin --fence {peer} --timeout {FENCING_TIMEOUT}",
-                timeout=4 * FENCING_TIMEOUT,
-            )
+            self.node.run(fence, timeout=4 * FENCING_TIMEOUT)
+            remark = f"{self._peer} is powered off."
         except CommandFailed:
             self._confirm()
-            self.node.run(f"stonith_admin --confirm {peer}")
+            self.node.run(["stonith_admin", "--confirm", self._peer])
             remark = f"{self._peer} is treated as off."
-        if not wait_until(transitions.SIMULATION_TIMEOUT, self.done):
+        if not wait_until(SIMULATION_TIMEOUT, self.done):
             raise errors.Failed(
                 f"Pacemaker still treats {self._peer} as lost", remedy="run 'mailha takeover' again"
             )
@@ -72,7 +69,7 @@ class RaiseEpoch(ClusterStep):
 
     def apply(self) -> None:
         """Increment admin_epoch."""
-        self.node.run("cibadmin --modify --xml-text '<cib admin_epoch=\"admin_epoch++\"/>'")
+        self._cluster.raise_epoch()
 
 
 class UseLocalCopy(ClusterStep):
@@ -95,21 +92,17 @@ class UseLocalCopy(ClusterStep):
 
     def apply(self) -> None:
         """Force a promotion. DRBD's fence-peer handler then bans the other node's promotion."""
-        name, configuration = shlex.quote(self._resource), cib.read(self._machine, QUERY_TIMEOUT)
+        node, name = self.node, self._resource
+        clone = mirrors.clone_of(cib.read(self._machine, QUERY_TIMEOUT), name)
         if self._node_with_newest_data() not in ("", self._local_name):
-            self.node.run(
-                "cibadmin --delete --xml-text "
-                + shlex.quote(f'<rsc_location id="{mirrors.constraint(self._resource)}"/>')
-            )
-        self.node.run(
-            f"""modprobe drbd 2>/dev/null || :
-drbdadm status {name} >/dev/null 2>&1 || drbdadm up {name}
-drbdadm primary --force {name}
-# Pacemaker may have mounted it meanwhile.
-drbdadm secondary {name} || :
-crm_resource --quiet --cleanup --resource {mirrors.clone_of(configuration, self._resource)}""",
-            timeout=transitions.SERVING_TIMEOUT,
-        )
+            self._cluster.delete("rsc_location", mirrors.constraint(name))
+        node.attempt(["modprobe", "drbd"])  # the driver may be built in
+        if not node.succeeds(["drbdadm", "status", name]):
+            node.run(["drbdadm", "up", name], timeout=SERVING_TIMEOUT)
+        node.run(["drbdadm", "primary", "--force", name], timeout=SERVING_TIMEOUT)
+        # This fails if Pacemaker has mounted the disk meanwhile.
+        node.attempt(["drbdadm", "secondary", name], timeout=SERVING_TIMEOUT)
+        self._cluster.resource(clone, "--cleanup")
 
     def _node_with_newest_data(self) -> str:
         return mirrors.node_with_newest_data(cib.read(self._machine, QUERY_TIMEOUT), self._resource)
@@ -126,7 +119,7 @@ class ContinueAlone(ClusterStep):
 
     def apply(self) -> None:
         """Cancel wait_for_all."""
-        self.node.run("corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
+        self.node.run(["corosync-cmapctl", "-s", "quorum.cancel_wait_for_all", "u8", "1"])
         if not wait_until(QUERY_TIMEOUT, self.done):
             raise errors.Failed(
                 "this node does not have quorum on its own",
