@@ -142,6 +142,8 @@ def crm_attribute(cluster, machine, command):
     if not is_change:
         return _get_pair(parent, tag, name)
     _set_pair(parent, tag, name, command.value("--update"), set_id)
+    if identifier := command.value("--id"):
+        parent.find(f"{tag}/nvpair[@name='{name}']").set("id", identifier)
     return cluster.place()
 
 
