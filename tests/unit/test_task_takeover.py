@@ -1,0 +1,110 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha takeover` on the fake pair: alice has died together with its BMC."""
+
+from __future__ import annotations
+
+import pytest
+from fake_pair import interrupted, serving_pair
+
+from mailha.cluster import mirrors
+from mailha.node import drbd
+from mailha.node.commands import ChildResult
+from mailha.steps.drbd import NAME
+from mailha.tasks.takeover import plan
+
+TAKEOVER = "takeover --yes"
+
+
+@pytest.fixture(autouse=True)
+def network(monkeypatch):
+    monkeypatch.setattr(
+        plan, "_responds", lambda machine, host, port: bool(machine.pair.reach(host))
+    )
+
+
+def without_alice(pair=None):
+    pair = pair or serving_pair()
+    pair.alice.power_off(is_clean=False)
+    pair.bob.children.answer(["stonith_admin", "--fence"], code=1)
+    return pair
+
+
+def booted_alone_in_maintenance():
+    pair = without_alice()
+    pair.bob.execute("crm_attribute", "--node", "bob", "--name", "standby", "--update", "on")
+    pair.cluster.has_quorum = False
+    return pair
+
+
+class OutdatedCopy:
+    """A DRBD resource that is down, and needs a forced promotion."""
+
+    def __init__(self, machine):
+        self.is_up, self.role, self.disk = False, "Secondary", "Outdated"
+        machine.children.answer(["modprobe", "drbd"])
+        machine.children.answer(drbd.STATUS, function=self.status)
+        machine.children.answer(["drbdadm"], function=self.drbdadm)
+
+    def status(self, ran):
+        text = f"{NAME} role:{self.role}\n  disk:{self.disk}\n" if self.is_up else ""
+        return ChildResult(0, text.encode())
+
+    def drbdadm(self, ran):
+        action = " ".join(ran.argv[1:-1])
+        if action == "dstate":
+            return ChildResult(0, f"{self.disk}/DUnknown\n".encode())
+        if action == "up":
+            self.is_up = True
+        elif not self.is_up:
+            return ChildResult(10)
+        elif action == "primary --force":
+            self.role, self.disk = "Primary", drbd.UP_TO_DATE
+        elif action == "secondary":
+            self.role = "Secondary"
+        return ChildResult(0)
+
+
+def with_outdated_copy():
+    pair = without_alice(serving_pair(mirror=NAME))
+    mirrors.add_constraint(pair.bob, pair.cluster.configuration(), NAME, "alice", timeout=10)
+    pair.copy = OutdatedCopy(pair.bob)
+    return pair
+
+
+@pytest.mark.parametrize("make", [without_alice, booted_alone_in_maintenance])
+def test_survivor_serves_after_the_confirmation(make):
+    for pair in interrupted(make, TAKEOVER, on="bob", stdin="alice\n"):
+        assert pair.cluster.active == "bob" and not pair.cluster.lost
+        assert int(pair.cluster.cib.get("admin_epoch")) > 0
+
+
+@pytest.mark.parametrize("typed", ["", "yes\n", "bob\n"])
+def test_nothing_starts_without_the_name_of_the_dead_node(typed):
+    pair = without_alice()
+    result = pair.run(TAKEOVER, on="bob", stdin=typed)
+    assert result.code == 1 and "alice cannot be fenced" in result.out
+    assert (pair.cluster.active, pair.cluster.lost) == ("", {"alice"})
+
+
+def test_takeover_fails_if_the_mail_server_does_not_start():
+    pair = without_alice()
+    pair.cluster.broken[pair.site.server[-1].name, "bob"] = "no certificate"
+    result = pair.run(TAKEOVER, on="bob", stdin="alice\n")
+    assert result.code == 1 and "mail is not flowing" in result.err
+    assert "wait until the mail services" in result.out and "no certificate" in result.out
+
+
+def test_outdated_copy_is_not_used_without_the_option():
+    pair = with_outdated_copy()
+    result = pair.run(TAKEOVER, on="bob", stdin="alice\n")
+    assert result.code == 1 and plan.ACCEPT_DATA_LOSS_OPTION in result.err
+    assert (pair.cluster.active, pair.copy.disk) == ("", "Outdated")
+
+
+def test_outdated_copy_becomes_the_current_one():
+    line = f"{TAKEOVER} {plan.ACCEPT_DATA_LOSS_OPTION}"
+    for pair in interrupted(with_outdated_copy, line, on="bob", stdin="alice\n"):
+        assert pair.cluster.active == "bob"
+        assert mirrors.constraint(NAME) not in pair.cluster.constraints
+        # Pacemaker's agent must do the real promotion.
+        assert (pair.copy.disk, pair.copy.role) == (drbd.UP_TO_DATE, "Secondary")
