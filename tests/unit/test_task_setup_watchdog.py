@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The steps that turn the watchdog on and off, on the fake pair."""
+
+from __future__ import annotations
+
+import pytest
+from fake_pair import serving_pair, witness
+from fake_pair.interruptions import kill
+from fake_pair.machine import BOOT_TIME
+
+from mailha.cluster.watchdog import LINK
+from mailha.common import errors
+from mailha.site import model
+from mailha.steps import corosync, runner
+from mailha.steps.watchdog import DEVICE, MODULES, StopPacemaker, remove, settings
+from mailha.steps.watchdog_config import WatchdogConfig
+from mailha.tasks.setup import watchdog
+
+WITNESS = WatchdogConfig("witness", witness.ADDRESS, witness.AUTHORITY, softdog=["bob"])
+
+
+@pytest.fixture
+def pair():
+    pair = serving_pair()
+    pair.bob.files.remove(DEVICE)
+    witness.add_witness(pair)
+    return pair
+
+
+def change(pair, planned):
+    """Apply the steps on the active node. Kill the task after each new one, and run it again."""
+    seen = set()
+
+    def interrupt(kind, text):
+        if kind == "step" and text not in seen:
+            seen.add(text)
+            kill(pair)
+
+    for _ in range(60):
+        pair.at_moment = interrupt
+        with pair.nodes(pair.cluster.active) as (active, standby):
+            running = model.Pair(model.read(active), active, standby)
+            runner.run(watchdog.steps(pair.machines[active.name], running, planned), print)
+            pair.at_moment = lambda kind, text: None
+            return
+        pair.clock.sleep(BOOT_TIME)
+    pytest.fail("the change does not end")
+
+
+def test_watchdog_with_a_witness_is_turned_on_and_off(pair):
+    machines = (pair.alice, pair.bob)
+    change(pair, WITNESS)
+    assert model.watchdog_of(pair.cluster.configuration()) == ("witness", "")
+    assert pair.cluster.active == "bob" and "softdog" in pair.bob.read(MODULES)
+    for machine in machines:
+        assert machine.boots == 1
+        assert machine.is_active("sbd.service") and witness.has_vote(machine)
+
+    change(pair, WatchdogConfig())
+    assert model.watchdog_of(pair.cluster.configuration()) == ("", "")
+    assert pair.cluster.online == {"alice", "bob"}
+    for machine in machines:
+        assert not machine.is_active("sbd.service") and "two_node: 1" in machine.read(corosync.FILE)
+        assert not any(map(machine.files.exists, (LINK, MODULES, witness.IMPORTED)))
+
+
+def test_late_watchdog_is_not_used(pair):
+    pair.bob.reset_delay = 30
+    with pytest.raises(errors.Failed, match="the watchdog of bob reset the node after 30 s"):
+        change(pair, WITNESS)
+    assert pair.cluster.active == "alice" and not pair.bob.is_active("sbd.service")
+
+
+def test_witness_is_removed_again_if_its_client_does_not_start(pair):
+    pair.alice.children.answer(["systemctl", "start", "corosync-qdevice"], code=1)
+    with pytest.raises(errors.Failed, match="did not vote"):
+        change(pair, WITNESS)
+    for machine in (pair.alice, pair.bob):
+        assert "two_node: 1" in machine.read(corosync.FILE)
+
+
+def test_standby_keeps_its_vote_until_the_watchdog_is_removed(pair):
+    change(pair, WITNESS)
+    with pair.nodes("bob") as (_, alice):
+        runner.run([StopPacemaker(alice)], print)
+        assert pair.cluster.online == {"bob"} and pair.alice.is_active("corosync.service")
+        assert not alice.exists(LINK)
+        remove(alice)
+        assert not witness.has_vote(pair.alice) and settings(alice) is None
