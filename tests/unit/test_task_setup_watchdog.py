@@ -28,7 +28,11 @@ def pair():
 
 
 def change(pair, planned):
-    """Apply the steps on the active node. Kill the task after each new one, and run it again."""
+    run_with_interruptions(pair, lambda machine, running: watchdog.steps(machine, running, planned))
+
+
+def run_with_interruptions(pair, plan):
+    """Apply steps on the active node. Kill the task at each new step, and run it again."""
     seen = set()
 
     def interrupt(kind, text):
@@ -40,11 +44,11 @@ def change(pair, planned):
         pair.at_moment = interrupt
         with pair.nodes(pair.cluster.active) as (active, standby):
             running = model.Pair(model.read(active), active, standby)
-            runner.run(watchdog.steps(pair.machines[active.name], running, planned), print)
+            runner.run(plan(pair.machines[active.name], running), print)
             pair.at_moment = lambda kind, text: None
             return
         pair.clock.sleep(BOOT_TIME)
-    pytest.fail("the change does not end")
+    pytest.fail("the task does not end")
 
 
 def test_watchdog_with_a_witness_is_turned_on_and_off(pair):
