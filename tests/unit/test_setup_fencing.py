@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import re
 import subprocess
@@ -23,7 +24,7 @@ from mailha.node.machine import Machine
 from mailha.pair.keys import create_key
 from mailha.pair.node import NO_SUCH_PROGRAM, Node, ProgramResult
 from mailha.site import devices, render
-from mailha.steps import bmc, fencing
+from mailha.steps import bmc, fencing, units
 from mailha.tasks.setup.fencing_questions import FencingQuestions
 from mailha.tasks.setup.new_pair import NewPairSetup
 from mailha.tasks.setup.plan import fencing_steps
@@ -80,7 +81,7 @@ class Host(Node):
         if argv[0] == "getent":
             is_address = argv[-1][0].isdecimal()
             return ProgramResult(0, argv[-1], "") if is_address else ProgramResult(2, "", "")
-        places = re.compile("^(?=/usr/sbin|/etc/mailha|/run)")
+        places = re.compile("^(?=/usr/sbin|/etc/mailha|/run|/var)")
         return super().attempt([places.sub(str(self._root), word) for word in argv], **more)
 
 
@@ -100,6 +101,7 @@ class Site:
         self._output = ""
         self.connect("alice", "101")
         self.connect("bob", "102")
+        monkeypatch.setattr(units, "paused", lambda node, listed: contextlib.nullcontext())
         monkeypatch.setattr(fencing, "read_boot_ids", lambda hosts: {
             name: self._read(f"boots-{name}") + "1" for name in hosts})
 
