@@ -23,6 +23,7 @@ from mailha.cluster.constraints import started_after
 from mailha.pair.cluster import MODIFY
 from mailha.services.contents import Contents
 from mailha.site import addresses, backup, model, render, service
+from mailha.site.patch import SCHEMAS, Patch, validate
 from mailha.steps import drbd
 from mailha.steps.corosync import CommonNetwork, NetworkCard
 from test_examples import OF_OLD, load, machine_with_examples, ready, running
@@ -78,8 +79,8 @@ def read_back(cib, listed):
 @pytest.mark.parametrize("server", sample_sites.SERVERS)
 def test_configuration_is_valid_and_starts_in_order(machine, monkeypatch, server, mirror):
     site, cib = sample_sites.site(server, mirror), loaded(machine, server, mirror)
-    monkeypatch.setattr(render, "SCHEMAS", machine.path(render.SCHEMAS))
-    render.validate(cib)
+    monkeypatch.setattr("mailha.site.patch.SCHEMAS", machine.path(SCHEMAS))
+    validate(cib)
     assert read_back(cib, site.contents) == replace(site, active="")
     plan = clusterplan.plan(machine, ready(cib))
     promoted = ["drbd_guard_start_0 bob", "drbd_mail_clone_promote_0"] if mirror else []
@@ -289,8 +290,8 @@ def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
     site, cib = serving(machine, server, mirror)
     before = cib_model.parse(ElementTree.tostring(
         ElementTree.fromstring(cib).find("configuration")))
-    patch = render.Patch(old=OF_OLD)
-    render.set_parameters(patch, before, site.address.name, {"ip": "203.0.113.7"})
+    patch = Patch(old=OF_OLD)
+    patch.set_parameters(before, site.address.name, {"ip": "203.0.113.7"})
     cib = patched(machine, cib, patch)
     assert read_back(cib, site.contents).address.resource.parameters == {
         **site.address.resource.parameters, "ip": "203.0.113.7"}
@@ -302,7 +303,7 @@ def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
 @PAIRS
 def test_ipv6_address_follows_and_never_restarts_the_mail_server(machine, server, mirror):
     site, cib = serving(machine, server, mirror)
-    patch = render.Patch(old=OF_OLD)
+    patch = Patch(old=OF_OLD)
     patch.companion(addresses.new_ipv6("six", "2001:db8::7", 64, "").resource)
     render.tie_address6(patch, site, "six")
     cib = patched(machine, cib, patch)

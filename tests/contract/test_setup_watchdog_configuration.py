@@ -12,7 +12,7 @@ import pytest
 import clusterplan
 import sample_sites
 from mailha.cluster import cib
-from mailha.site import render
+from mailha.site import render, render_fencing
 from mailha.tasks.setup.steps import sbd
 from test_examples import OF_OLD
 from test_setup_configuration import loaded, machine, on_file, patched  # noqa: F401 (a fixture)
@@ -37,7 +37,7 @@ def test_watchdog_is_added_to_and_removed_from_a_running_pair(machine, mirror, k
     site = replace(sample_sites.site("dovecot", mirror), watchdog=kind, sbd_disk=disk)
     new = patched(machine, clusterplan.empty_cib(machine), render.new_pair(site, old=OF_OLD))
     before = loaded(machine, "dovecot", mirror)
-    switched = patched(machine, before, render.with_watchdog(site, configuration(before),
+    switched = patched(machine, before, render_fencing.with_watchdog(site, configuration(before),
                                                              old=OF_OLD))
     guards = {name: {**element, "timeout": "120s"} for name, element in elements(before).items()
               if name.endswith("guard-start-0s")}

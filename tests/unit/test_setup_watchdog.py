@@ -21,7 +21,7 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.services.contents import Contents
-from mailha.site import model, render
+from mailha.site import model, render_fencing
 from mailha.site.model import Pair
 from mailha.steps import corosync
 from mailha.steps.step import Step
@@ -183,7 +183,7 @@ def test_watchdog_is_the_last_fencing_level(kind, disk, last):
 
     # A running pair gets the same configuration.
     before = configuration(replace(site, watchdog="", sbd_disk=""))
-    patch = render.with_watchdog(site, before, old=False)
+    patch = render_fencing.with_watchdog(site, before, old=False)
     assert all(running.by_id(element.get("id")) is not None
                for element in patch.root.iter() if element.get("id"))
     assert {operation.get("timeout") for operation in patch.root.iter("op")

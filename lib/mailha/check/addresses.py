@@ -10,7 +10,6 @@ from typing import Iterator
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
-from mailha.check.needs.interfaces import AGENTS
 from mailha.check.nodes import active_nodes
 from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
@@ -19,6 +18,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
+from mailha.site.addresses import ip_of
 
 ARPING = ("arping", "-D", "-c", "1", "-w", "1", "-I")
 """The iputils version of arping. It waits one second for a reply, which normally never comes."""
@@ -108,6 +108,6 @@ def _duplicates(situation: Situation) -> Iterator[Finding]:
 def _floating_addresses(situation: Situation) -> Iterator[tuple[str, str]]:
     """Yield the resource name and the address of each floating address."""
     for resource in all_resources(situation.cib):
-        address = canonical(resource.value("ip") or resource.value("ipv6addr"))
-        if resource.agent in AGENTS and not resource.is_cloned and address:
+        address = canonical(ip_of(resource))
+        if not resource.is_cloned and address:
             yield resource.identifier, address

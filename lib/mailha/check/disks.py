@@ -16,12 +16,13 @@ from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node import drbd
 from mailha.products.catalog import in_cluster, of_resource
+from mailha.site.addresses import is_address
 
 GUARD = "ocf:mailha:fencing-guard"
 
 DOUBLE_MOUNT_HARM = "Two nodes that mount the same disk silently destroy the file system."
 
-_WITHOUT_DEVICES = (GUARD, "ocf:heartbeat:Filesystem", "ocf:heartbeat:IPaddr2")
+_WITHOUT_DEVICES = (GUARD, "ocf:heartbeat:Filesystem")
 """Agents that create no block device. Any other agent might make a disk appear when it starts."""
 
 
@@ -136,7 +137,7 @@ def _mirrors_out_of_sync(situation: Situation) -> Iterator[Finding]:
 
 def _needs_other_resource(situation: Situation, disk: Resource) -> bool:
     """Return True if another resource must create the device first: LVM, DRBD or iSCSI."""
-    return any(resource.agent not in _WITHOUT_DEVICES
+    return any(resource.agent not in _WITHOUT_DEVICES and not is_address(resource)
                and disk.identifier in started_after(situation.cib, resource.identifier)
                for resource in all_resources(situation.cib)
                if resource.identifier != disk.identifier

@@ -16,8 +16,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
-
-ADDRESS = "ocf:heartbeat:IPaddr2"
+from mailha.site.addresses import is_address
 
 
 class PostfixPlace(NamedTuple):
@@ -51,8 +50,7 @@ def place(cib: Cib) -> PostfixPlace | None:
         return None
     disks = {disk.identifier for disk in node.local_disks(cib)}
     colocated_resources = [resource for resource in resources if resource.identifier in colocated]
-    addresses = _prefer_same_group(servers[0], [resource for resource in colocated_resources
-                                                if resource.agent == ADDRESS])
+    addresses = _prefer_same_group(servers[0], list(filter(is_address, colocated_resources)))
     filesystems = _prefer_same_group(servers[0], [resource for resource in colocated_resources
                                                   if resource.identifier in disks])
     if not addresses or not filesystems:

@@ -28,6 +28,7 @@ MODULES = {
     "bmc": "mailha.steps.bmc",
     "configuration": "mailha.steps.configuration",
     "data": "mailha.steps.data",
+    "delivery": "mailha.flow.delivery",
     "dissolve": "mailha.tasks.setup.dissolve",
     "edited_files": "mailha.steps.edited_files",
     "files": "mailha.pair.node",

@@ -20,4 +20,5 @@ same clients:
 smtp_client     the SMTP client
 imap_client     the IMAP client
 clients         their ports and errors
+delivery        the test message of the rehearsal
 """

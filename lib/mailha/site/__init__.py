@@ -22,11 +22,13 @@ disks               the layers below a mail disk, and their sizes
 model               the pair, as setup's questions describe it and as it is read from the cluster
 service             the mail service of any cluster: its address, disks and active node
 render              the cluster's configuration for a site, as XML
+render_fencing      the fencing in that configuration
+patch               the builder of that XML
 addresses           the floating addresses, and their agents
 address_files       the files that contain the floating address
 handshake           the banner and the certificate of one port
 observation         the listeners, banners and certificates of a running site
-messages            the site's mailboxes and test messages
+messages            the site's stored and queued messages
 backup              the paths and databases to back up
 backup_programs     the targets and exit codes of tar, restic and others
 backup_target       warns of a backup onto the mail disk, or into itself

@@ -20,7 +20,8 @@ from mailha.products.catalog import mail_servers
 from mailha.products.programs import DUMPS
 from mailha.services import contents
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
-from mailha.site.model import ADDRESS, STORAGE, SYNC
+from mailha.site import addresses
+from mailha.site.model import STORAGE, SYNC
 from mailha.site.places import is_within, topmost
 from mailha.sync.profiles import PROFILES
 
@@ -34,7 +35,7 @@ CONFIGURATION = ("/etc", "/usr/local")
 
 QUERY_TIMEOUT = 30.0
 
-_NON_SERVICE_AGENTS = (FILESYSTEM, MOUNTS_AGENT, STORAGE, ADDRESS, SYNC, "ocf:heartbeat:IPaddr")
+_NON_SERVICE_AGENTS = (FILESYSTEM, MOUNTS_AGENT, STORAGE, SYNC)
 
 _TIME_FORMAT = "%Y-%m-%d %H:%M:%SZ"
 
@@ -91,6 +92,7 @@ def resources(cib: Cib, server: str) -> BackupResources:
     services = [resource.identifier for resource in members
                 if resource.identifier not in (*needed_by_disks, *jobs)
                 and resource.agent not in _NON_SERVICE_AGENTS
+                and not addresses.stays_during_backup(resource)
                 and resource.type != FENCING_GUARD.name and resource.standard != "stonith"]
     return BackupResources(members, disks, services, jobs)
 

@@ -27,7 +27,7 @@ from mailha.site import addresses
 from mailha.site.addresses import Address
 from mailha.site.devices import FencingDevice
 
-ADDRESS, SYNC, PING = "ocf:heartbeat:IPaddr2", "ocf:mailha:config-sync", "ocf:pacemaker:ping"
+SYNC, PING = "ocf:mailha:config-sync", "ocf:pacemaker:ping"
 STORAGE = "ocf:mailha:cyrus-storage"
 ALERT, ALERT_PROGRAM = "mailha_alert", "/usr/sbin/mailha-alert"
 
@@ -161,11 +161,6 @@ class Pair(NamedTuple):
     def nodes(self) -> tuple[Node, Node]:
         """Both nodes, the active one first."""
         return self.active, self.standby
-
-
-def locate(node: Node, resource: str) -> str:
-    """Return the node that is running a resource, or "" unless exactly one node is."""
-    return Cluster(node).locate(resource)
 
 
 def read(node: Node) -> Site:

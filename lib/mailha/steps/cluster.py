@@ -22,7 +22,7 @@ from mailha.pair.waiting import wait_until
 from mailha.prove import scheduler
 from mailha.site import render
 from mailha.site.model import Pair, Site
-from mailha.site.render import Patch
+from mailha.site.patch import Patch, validate
 from mailha.steps import drbd, transitions
 from mailha.steps.placement import MailPlacement, is_running_on
 from mailha.steps.state import COMMITTED, STOPPED
@@ -86,7 +86,7 @@ def draft(node: Node, patch: Patch) -> str:
     """
     node.make_directory(DIRECTORY, 0o700)
     document = Cluster(node).draft(str(patch), DRAFT)
-    render.validate(document)
+    validate(document)
     return document
 
 
@@ -203,7 +203,7 @@ class ChangeResources(Step):
         running = Cluster(self.node).configuration()
         patch = Patch(old=is_old_pacemaker(self.node))
         for name, values in self._values.items():
-            render.set_parameters(patch, running, name, values)
+            patch.set_parameters(running, name, values)
         allowed = self._restarted()
         # Pacemaker may restart a failing fencing device at any time, so allow that, too.
         for resource in all_resources(running):

@@ -21,7 +21,8 @@ from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.site import service as mail_service
-from mailha.site.model import ADDRESS, SYNC, is_mta
+from mailha.site.addresses import ip_of, is_address
+from mailha.site.model import SYNC, is_mta
 from mailha.site.service import MailService
 from mailha.steps import transitions
 
@@ -75,8 +76,8 @@ class MailPlacement:
         self.service = service
         self._needed = {service.server}
         for member in service.members:
-            is_address = member.agent == ADDRESS and member.value("ip") == service.address
-            if (is_address or is_mta(member)) and not member.is_stopped:
+            is_main_address = is_address(member) and ip_of(member) == service.address
+            if (is_main_address or is_mta(member)) and not member.is_stopped:
                 self._needed.add(member.identifier)
         self._awaited = constraints.needed_by(configuration, self._needed)
         self._companions = constraints.started_after(configuration, service.server) | {
@@ -228,9 +229,7 @@ class MailPlacement:
 
     def _has_lost_address(self, before: Status, status: Status) -> bool:
         """Return True if a floating address, such as that for IPv6, has not followed the others."""
-        addresses = [
-            member.identifier for member in self.service.members if member.agent == ADDRESS
-        ]
+        addresses = [member.identifier for member in self.service.members if is_address(member)]
         return any(before.places.get(name) and not status.places.get(name) for name in addresses)
 
     def _describe_companions(self, status: Status, node: str) -> str:

@@ -18,14 +18,16 @@ from mailha.node import editor
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
+from mailha.pair.cluster import Cluster
 from mailha.pair.copying import rsync
 from mailha.pair.node import CommandFailed
 from mailha.pair.software import install_hint
 from mailha.products import programs
 from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
-from mailha.site import model, render
+from mailha.site import render
 from mailha.site.model import Pair
+from mailha.site.patch import Patch
 from mailha.steps import cluster, configuration, data, rehearsal, transitions, units
 from mailha.steps.step import Step
 
@@ -183,7 +185,7 @@ class AddPostfix(Step):
             )
         self.queue = f"{volume.place}/{PRODUCT.resource}"
         self._resource = PRODUCT.primitive({"queue_dir": self.queue})
-        self._patch = render.Patch(old=cluster.is_old_pacemaker(self.node))
+        self._patch = Patch(old=cluster.is_old_pacemaker(self.node))
         render.add_mta(self._patch, replace(pair.site, mta=self._resource))
         self._patch.order(volume.resource, PRODUCT.resource)
 
@@ -280,7 +282,7 @@ class AddPostfix(Step):
             cluster.MODIFY, stdin=str(self._patch), timeout=transitions.SIMULATION_TIMEOUT
         )
         transitions.wait_for(self.node, [PRODUCT.resource], [pair.site.sync])
-        if model.locate(self.node, PRODUCT.resource) != self.node.name:
+        if Cluster(self.node).locate(PRODUCT.resource) != self.node.name:
             raise errors.Failed(
                 "Postfix is not running in the cluster", remedy="'crm_mon -1rf' shows why"
             )

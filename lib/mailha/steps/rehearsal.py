@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from typing import Any, Mapping, Sequence
 
 from mailha.common import errors
+from mailha.flow import delivery
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
@@ -130,7 +131,7 @@ class Baseline(Uncommitted):
             timeout=4 * observation.REPLY_TIMEOUT,
         )
         findings.recipients = self.node.call(
-            messages.recipients,
+            delivery.recipients,
             server=listed.server,
             address=self._address,
             directories=list(listed.mounts),
@@ -334,7 +335,7 @@ systemctl daemon-reload""",
         findings, outcome = self._findings, None
         for recipient in findings.recipients:
             outcome = self.node.call(
-                messages.send_test,
+                delivery.send_test,
                 server=self.site.contents.server,
                 address=self.site.ip,
                 recipient=recipient,

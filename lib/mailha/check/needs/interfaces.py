@@ -20,8 +20,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-
-AGENTS = ("ocf:heartbeat:IPaddr2", "ocf:heartbeat:IPaddr", "ocf:heartbeat:IPv6addr")
+from mailha.site.addresses import ip_of
 
 TIMEOUT = 5.0
 
@@ -49,8 +48,8 @@ def collect(machine: Machine, resources: Sequence[Resource]) -> dict[str, Interf
         return {}
     facts = {}
     for resource in resources:
-        address = canonical(resource.value("ip") or resource.value("ipv6addr"))
-        if resource.agent in AGENTS and address and len(resource.values("nic")) == 1 \
+        address = canonical(ip_of(resource))
+        if address and len(resource.values("nic")) == 1 \
                 and not resource.value("network_namespace"):
             facts[resource.identifier] = InterfaceFacts(address,
                                                         resource.value("nic").partition(":")[0])

@@ -29,7 +29,8 @@ from mailha.products.postfix.agent import INSTANCE, PLAIN
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, guards, records
 from mailha.site import disks, model
-from mailha.site.model import ADDRESS, PING, Pair
+from mailha.site.addresses import ip_of, is_address
+from mailha.site.model import PING, Pair
 from mailha.site.mounts_agent import REMOUNT
 from mailha.steps import cluster, units, watchdog
 from mailha.steps.step import Step
@@ -59,7 +60,8 @@ def require_possible(running: Cib) -> None:
         if not (
             resource.standard in ("stonith", "systemd")
             or resource.provider == "mailha"
-            or resource.agent in (ADDRESS, PING, mirrors.AGENT)
+            or is_address(resource)
+            or resource.agent in (PING, mirrors.AGENT)
             or resource.agent == FILESYSTEM
             and resource.value("device").startswith("/")
         ):
@@ -87,7 +89,7 @@ def plan(pair: Pair) -> SingleMachine:
         if resource.identifier in in_cluster(running)
     ]
     for name in product_resources:
-        if model.locate(active, name) != site.active:
+        if Cluster(active).locate(name) != site.active:
             raise errors.Failed(
                 f"'{name}' is not running on {active.name}; nothing was changed",
                 remedy="'mailha status' shows why",
@@ -240,8 +242,8 @@ def _address_commands(
 ) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the commands that add and remove each floating address, as it is configured now."""
     for resource in enabled_resources:
-        if resource.agent == ADDRESS:
-            ip = resource.value("ip")
+        if is_address(resource):
+            ip = ip_of(resource)
             row = pair.active.run(f"ip -oneline address show to {shlex.quote(ip)}").split()
             if not row:
                 raise errors.Failed(

@@ -24,7 +24,7 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services.contents import MAILSERVER, MTA, Contents
 from mailha.site import render, survey
 from mailha.site.model import Pair, Site
-from mailha.site.render import Patch
+from mailha.site.patch import Patch
 from mailha.site.survey import SiteSurvey
 from mailha.steps import cluster, configuration, corosync, postfix, units
 from mailha.steps.step import Step

@@ -331,7 +331,7 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
     inventory_screen.show_notes(terminal, planned.site)
     terminal.say(
         "The whole site moves with the mail. It is running on "
-        f"{model.locate(pair.active, pair.site.server[-1].name)}."
+        f"{Cluster(pair.active).locate(pair.site.server[-1].name)}."
     )
 
 

@@ -23,7 +23,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
-from mailha.site import model, render
+from mailha.site import render_fencing
 from mailha.site.model import WITNESS, Pair, Site
 from mailha.steps import corosync, disk, watchdog, witness
 from mailha.steps.step import Step
@@ -69,7 +69,7 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
     if (
         kind == NONE
         and pair.site.watchdog
-        and not all(render.power_devices(running, node) for node in running.members())
+        and not all(render_fencing.power_devices(running, node) for node in running.members())
     ):
         raise errors.Failed(
             "the watchdog is the only fencing method for these nodes",
@@ -78,12 +78,12 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
         )
     if kind != NONE and not pair.site.watchdog:
         if devices.uses_watchdog(running) or any(
-            not level.get("target") or level.get("index") == render.LAST_RESORT
+            not level.get("target") or level.get("index") == render_fencing.LAST_RESORT
             for level in running.section("fencing-topology")
         ):
             raise errors.Failed(
                 "setup cannot add the watchdog to this fencing topology",
-                remedy=f"give each level a target node, and leave level {render.LAST_RESORT} free",
+                remedy=f"give each level a target node, and leave level {render_fencing.LAST_RESORT} free",
             )
         if all(read_config(node).kind == NONE for node in pair.nodes):
             view = roles.read_view(machine)
@@ -155,7 +155,7 @@ def _change_steps(
     def require_standby(node: Node) -> None:
         corosync.require_both(nodes)
         other = second if node is first else first
-        if switchover and model.locate(other, site.server[-1].name) != _cluster_name(site, other):
+        if switchover and Cluster(other).locate(site.server[-1].name) != _cluster_name(site, other):
             raise errors.Failed(
                 f"{other.name} is no longer the active node, so {node.name} was not stopped",
                 remedy="run 'mailha setup' again",

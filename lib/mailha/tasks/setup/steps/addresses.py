@@ -24,7 +24,7 @@ from mailha.products.postfix.settings import MAIN_CF
 from mailha.site import address_files, closed_ports, render, survey
 from mailha.site.addresses import Address, ip_of, is_address, new_ipv6
 from mailha.site.model import Pair
-from mailha.site.render import Patch
+from mailha.site.patch import Patch
 from mailha.steps import cluster, transitions, units
 from mailha.steps.step import Step
 

@@ -15,12 +15,13 @@ from typing import Callable, Collection, Iterator, Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
+from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site import messages, model, originals, render
+from mailha.site import messages, originals, render
 from mailha.site import units as found_units
 from mailha.site.model import Pair
 from mailha.site.places import is_within
@@ -334,7 +335,7 @@ done; systemctl daemon-reload""",
 
         def require_stopped() -> None:
             for name in names:
-                if model.locate(self.node, name):
+                if Cluster(self.node).locate(name):
                     raise errors.Failed(
                         f"Pacemaker is not keeping {name} stopped",
                         remedy="leave maintenance mode, and run 'mailha setup'",

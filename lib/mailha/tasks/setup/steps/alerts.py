@@ -18,7 +18,7 @@ from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.site import model, render
 from mailha.site.model import ALERT_PROGRAM, Pair, Site
-from mailha.site.render import Patch
+from mailha.site.patch import Patch
 from mailha.steps import cluster
 from mailha.steps.step import Step
 

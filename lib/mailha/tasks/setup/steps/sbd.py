@@ -16,8 +16,9 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.products.catalog import mail_servers
-from mailha.site import model, render
+from mailha.site import model, render_fencing
 from mailha.site.model import Site
+from mailha.site.patch import Patch
 from mailha.steps import cluster, corosync, disk, drbd, transitions, witness
 from mailha.steps.step import Step
 from mailha.steps.watchdog import StopCheck, holders, is_running, settings
@@ -204,10 +205,12 @@ class EnableWatchdogFencing(Step):
         """Return True if the cluster has this kind of watchdog fencing."""
         return model.watchdog_of(Cluster(self.node).configuration())[0] == self._site.watchdog
 
-    def simulate(self) -> render.Patch:
+    def simulate(self) -> Patch:
         """Return the patch. Raises errors.Failed if it would touch more than fencing devices."""
         running = Cluster(self.node).configuration()
-        patch = render.with_watchdog(self._site, running, old=cluster.is_old_pacemaker(self.node))
+        patch = render_fencing.with_watchdog(
+            self._site, running, old=cluster.is_old_pacemaker(self.node)
+        )
         cluster.require_harmless(self.node, patch, devices.devices(running))
         return patch
 
@@ -240,12 +243,12 @@ def removal_command(running: Cib) -> list[str]:
     """Return the command that deletes all watchdog settings from the CIB."""
     paths = [f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES]
     paths += [
-        f"//fencing-level[@index='{render.LAST_RESORT}']",
-        f"//fencing-level[starts-with(@id, '{render.FIRST_LEVEL}')]",
+        f"//fencing-level[@index='{render_fencing.LAST_RESORT}']",
+        f"//fencing-level[starts-with(@id, '{render_fencing.FIRST_LEVEL}')]",
         f"//configuration//primitive[@type='{model.SBD}']",
     ]
     for level in running.section("fencing-topology"):
-        if level.get("id", "").startswith(render.FIRST_LEVEL):
+        if level.get("id", "").startswith(render_fencing.FIRST_LEVEL):
             device = level.get("devices", "")
-            paths.append(f"//primitive[@id='{device}']//nvpair[@name='{render.RETRIES}']")
+            paths.append(f"//primitive[@id='{device}']//nvpair[@name='{render_fencing.RETRIES}']")
     return ["cibadmin", "--delete-all", "--force", "--xpath", " | ".join(paths)]
