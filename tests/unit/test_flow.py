@@ -12,8 +12,8 @@ from fake_machine import FakeMachine
 
 from mailha.flow import mailbox, outgoing, queue, smtp
 from mailha.flow.attempts import Attempts, Pauses
+from mailha.flow.clients import ImapClient
 from mailha.flow.dependencies import tests as dependency_tests
-from mailha.flow.imap_client import ImapClient
 from mailha.flow.result import Outcome, ProbeResult
 from mailha.node.commands import ChildResult
 from mailha.products.postfix import dependencies as postfix

@@ -17,8 +17,6 @@ result          the result of a probe
 A probe restarts nothing, and touches only the test mailbox. The drill and setup's rehearsal use the
 same clients:
 
-smtp_client     the SMTP client
-imap_client     the IMAP client
-clients         their ports and errors
+clients         the SMTP and IMAP clients
 delivery        the test message of the rehearsal
 """

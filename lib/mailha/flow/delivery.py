@@ -10,8 +10,7 @@ import time
 from email.utils import formatdate
 from typing import Any, Iterator, Sequence
 
-from mailha.flow.clients import SMTP_PORT
-from mailha.flow.smtp_client import SmtpClient, SmtpRefused
+from mailha.flow.clients import SMTP_PORT, SmtpClient, SmtpRefused
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.waiting import wait_until

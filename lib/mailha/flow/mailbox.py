@@ -12,8 +12,14 @@ from typing import Sequence
 
 from mailha.common import errors
 from mailha.flow import queue, smtp
-from mailha.flow.clients import IMAP_PORT, IMAPS_PORT, reply_of
-from mailha.flow.imap_client import ImapAborted, ImapClient, ImapRefused
+from mailha.flow.clients import (
+    IMAP_PORT,
+    IMAPS_PORT,
+    ImapAborted,
+    ImapClient,
+    ImapRefused,
+    reply_of,
+)
 from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, MESSAGE, OK, UNKNOWN, WARNING, Outcome, duration
 from mailha.node.machine import Machine

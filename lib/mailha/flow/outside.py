@@ -10,10 +10,9 @@ import re
 from typing import Mapping, NamedTuple
 
 from mailha.flow import smtp
-from mailha.flow.clients import reply_of
+from mailha.flow.clients import SmtpClient, address_literal, reply_of
 from mailha.flow.ports import OpenPort
 from mailha.flow.result import CRITICAL, OK, OUTSIDE, RELAY, RESOLVER, UNKNOWN, WARNING, Outcome
-from mailha.flow.smtp_client import SmtpClient, address_literal
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.products.postfix.smtpd import RESTRICTION_LISTS, SmtpdService

@@ -15,8 +15,7 @@ from mailha.common import errors
 from mailha.flow import (certificates, dependencies, mailbox, outgoing, outside, ports, queue,
                          result, smtp, submission)
 from mailha.flow.attempts import Attempts, digest
-from mailha.flow.clients import REFUSED, SMTP_PORT, SUBMISSION_PORTS, reply_of
-from mailha.flow.imap_client import ImapClient
+from mailha.flow.clients import REFUSED, SMTP_PORT, SUBMISSION_PORTS, ImapClient, reply_of
 from mailha.flow.ports import OpenPort
 from mailha.flow.result import (ADDRESS, CRITICAL, FILTER, KINDS, LOGIN, MESSAGE, OK, OUTGOING,
                                 OUTSIDE, POLICY, QUEUE, RELAY, RESOLVER, SENDING, SMTP, SUBMISSION,

@@ -6,10 +6,9 @@ from __future__ import annotations
 import re
 import ssl
 
-from mailha.flow.clients import SMTP_PORT, reply_of
+from mailha.flow.clients import SMTP_PORT, SmtpClient, SmtpRefused, own_name, reply_of
 from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, OK, SMTP, UNKNOWN, WARNING, Outcome
-from mailha.flow.smtp_client import SmtpClient, SmtpRefused, own_name
 
 TIMEOUT = 20.0
 """Timeout for each reply, in seconds. The server may have to wait for a DNS resolver first."""

@@ -14,11 +14,10 @@ from typing import Iterator, Sequence
 from mailha.common import errors
 from mailha.flow import mailbox, outside, smtp
 from mailha.flow.attempts import BAN_WINDOW, HOUR, Attempts, Pauses
-from mailha.flow.clients import reply_of
+from mailha.flow.clients import SmtpClient, own_name, reply_of
 from mailha.flow.ports import OpenPort
 from mailha.flow.result import CRITICAL, OK, RELAY, SENDING, SUBMISSION, UNKNOWN, WARNING, Outcome
 from mailha.flow.smtp import SEE_LOG_REMEDY
-from mailha.flow.smtp_client import SmtpClient, own_name
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
 from mailha.products.postfix.instances import PostfixInstance

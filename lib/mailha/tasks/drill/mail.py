@@ -15,9 +15,7 @@ import time
 from email.utils import formatdate
 from typing import NamedTuple
 
-from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
-from mailha.flow.imap_client import ImapClient
-from mailha.flow.smtp_client import SmtpClient
+from mailha.flow.clients import REFUSED, SMTP_PORT, ImapClient, SmtpClient, reply_of
 
 TIMEOUT = 5.0
 """Timeout for each reply, in seconds. A dead node never replies, but the next attempt may reach the

@@ -13,8 +13,7 @@ from mailha.cluster import cib, pacemaker, witness
 from mailha.common import errors
 from mailha.findings.finding import CRITICAL, WARNING
 from mailha.findings.readiness import readiness, rules_out_takeover
-from mailha.flow.clients import REFUSED
-from mailha.flow.imap_client import ImapRefused
+from mailha.flow.clients import REFUSED, ImapRefused
 from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
 from mailha.tasks.drill import failover, final_check, probe_messages, report, watchdog
