@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The steps that change a floating address, with the real ip, ss, grep and Postfix."""
+
+import os
+
+import pytest
+from two_machines import ADDRESS
+
+from mailha.common import errors
+from mailha.flow import delivery
+from mailha.tasks.setup.steps import addresses
+from mailserver import recipe
+from twonode import layer
+from twonode.pair import INTERFACE, NETWORK
+
+pytestmark = pytest.mark.extended
+
+NEW = f"{NETWORK}.77"
+
+MAIN_CF = """compatibility_level = 2
+myhostname = mail.example.com
+inet_protocols = ipv4
+alias_maps =
+smtpd_peername_lookup = no
+home_mailbox = Maildir/
+"""
+
+
+@pytest.fixture(scope="module")
+def machine_layers():
+    return [layer.ensure(os.environ.get("LAB_SUITE", "bookworm"), recipe.DOVECOT, print)]
+
+
+def test_address_that_drops_pings_is_in_use(machines):
+    machines.bob.sh("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
+    for node in machines.nodes:
+        with pytest.raises(errors.Failed, match="already in use"):
+            addresses.require_free([node], machines.bob.address)
+    addresses.require_free(machines.nodes, NEW)
+    assert addresses.find_network(machines.nodes, NEW) == (24, INTERFACE)
+
+
+def test_old_address_is_found_although_a_place_is_missing(machines):
+    pair = machines.plan(directories=[])
+    assert addresses.files_with_address(pair, [ADDRESS]) == []
+    pair.site.contents = pair.site.contents._replace(files=["/srv/missing"])
+    for path in ("/etc/a b.conf", "/etc/a.conf.before-mailha"):
+        machines.bob.write(path, f"host = {ADDRESS}\n")
+    assert addresses.files_with_address(pair, [ADDRESS]) == ["/etc/a b.conf"]
+
+
+def test_postfix_reads_its_changed_settings_and_delivers(machines):
+    alice = machines.alice
+    alice.write("/etc/postfix/main.cf", MAIN_CF)
+    alice.sh("useradd -m carla; postfix start </dev/null >/dev/null 2>&1")
+    assert addresses.ipv4_only_ports(alice.node) == [25]
+
+    alice.sh("postconf -M '587/inet=587 inet n - n - - smtpd'")
+    write = addresses.WriteAddresses(alice.node, NEW, "", [ADDRESS])
+    write.apply()
+    reload = addresses.ReloadMta(write, is_active=True)
+    reload.apply()
+    assert reload.done()
+    alice.sh("until ss -Hltn sport 587 | grep -q .; do :; done")
+
+    site = {"server": "", "address": NEW, "directories": ["/home"]}
+    assert "carla@mail.example.com" in alice.node.call(delivery.recipients, **site)
+    site["queues"] = ["/var/spool/postfix/incoming", "/var/spool/postfix/active"]
+    sent = alice.node.call(delivery.send_test, recipient="carla@mail.example.com", **site)
+    assert sent["result"] == delivery.STORED and "Received" in sent["headers"]
+    refused = alice.node.call(delivery.send_test, recipient="unknown@mail.example.com", **site)
+    assert refused["result"].startswith("is refused: 550 5.1.1")

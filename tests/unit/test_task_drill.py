@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha drill` on the fake pair."""
+
+from __future__ import annotations
+
+import pytest
+from fake_pair import serving_pair
+from fake_pair.interruptions import abort, kill
+from fake_pair.machine import BOOT_TIME
+from fake_pair.mail_clients import PASSWORD
+
+from mailha.node.commands import ChildResult
+from mailha.site import history
+from mailha.tasks.drill.failover import QUERY_OPERATION_HISTORY
+
+FENCING_TIME = 10
+
+
+@pytest.fixture
+def pair():
+    """A pair that fences a node after a power cut, and powers it on again."""
+    pair = serving_pair()
+
+    def cut_power(ran):
+        settings = dict(line.split("=") for line in ran.stdin.decode().splitlines())
+        assert settings["action"] == "off"
+        node = settings["nodename"]
+        pair.machines[node].reboot(is_clean=False)
+        pair.clock.after(FENCING_TIME, lambda: pair.cluster.confirm_fencing(node))
+        return ChildResult(0)
+
+    for machine in (pair.alice, pair.bob):
+        machine.children.answer(["/usr/sbin/fence_ipmi"], function=cut_power)
+        machine.children.answer(QUERY_OPERATION_HISTORY, stdout=b"<xpath-query/>")
+        machine.children.answer(["journalctl"])
+    return pair
+
+
+def drill(pair, options="", *, on="bob", password=PASSWORD):
+    """Return the exit code, and all output as one line."""
+    line = f"drill --yes --account anna@example.com {options}"
+    code, out, err = pair.run(line, on=on, stdin=f"{password}\n")
+    return code, " ".join((out + err).split())
+
+
+def test_power_cut_is_measured_and_leaves_no_test_message(pair):
+    inbox = dict(pair.inbox)
+    code, text = drill(pair)
+    assert code == 0, text
+    assert "alice fenced" in text and "first SMTP message accepted again" in text
+    assert f"no message was accepted for {FENCING_TIME} s" in text and "not tested" not in text
+    assert (pair.cluster.active, pair.alice.boots, pair.inbox) == ("bob", 1, inbox)
+    assert len(pair.bob.glob(f"{history.DRILLS}/*.html")) == 1
+
+
+@pytest.mark.parametrize("node", ["alice", "bob"])
+def test_switchover_cuts_no_power_and_leaves_no_constraint(pair, node):
+    constraints = pair.cluster.constraints
+    code, text = drill(pair, "--switchover", on=node)
+    assert code == 0 and "'dovecot' moves from alice to bob" in text
+    assert (pair.cluster.active, pair.alice.boots) == ("bob", 0)
+    assert pair.cluster.constraints == constraints
+
+
+def test_lost_message_is_reported(pair):
+    pair.clock.after(FENCING_TIME + 3, pair.inbox.popitem)
+    code, text = drill(pair, "--mail-to ''")
+    assert code == 1 and "1 acknowledged messages are lost" in text
+
+
+@pytest.mark.parametrize(
+    "mistake, reason",
+    [
+        ({"on": "alice"}, "this command would cut its power"),
+        ({"password": "wrong"}, "specify an account that can log in"),
+    ],
+)
+def test_refused_drill_cuts_no_power(pair, mistake, reason):
+    code, text = drill(pair, **mistake)
+    assert code == 3 and reason in text
+    assert pair.cluster.active == "alice" and pair.alice.is_up
+
+
+@pytest.mark.parametrize("interrupt", [kill, abort])
+@pytest.mark.parametrize(
+    "options, word",
+    [
+        ("", "/usr/sbin/fence_ipmi"),
+        ("", "--visit"),
+        ("", "journalctl"),
+        ("--switchover", "--move"),
+        ("--switchover", "--clear"),
+    ],
+)
+def test_mail_runs_after_an_interruption_and_the_next_drill_passes(pair, interrupt, options, word):
+    """A drill has no steps, so it is interrupted after the command that begins each phase."""
+    run = pair.bob.children.run
+
+    def run_and_interrupt(argv, **more):
+        result = run(argv, **more)
+        if word in " ".join(argv).split():
+            pair.bob.children.run = run
+            interrupt(pair)
+        return result
+
+    pair.bob.children.run = run_and_interrupt
+    drill(pair, options)
+    assert pair.bob.children.run is run, "the drill was not interrupted"
+    pair.clock.sleep(BOOT_TIME)
+    standby = pair.reach(pair.site.ip).other.name
+    code, text = drill(pair, options, on=standby)
+    assert code == 0, text
+    assert pair.cluster.active == standby
+    assert "cli-prefer" not in " ".join(pair.cluster.constraints)
