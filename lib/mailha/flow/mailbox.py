@@ -165,8 +165,8 @@ class RoundTrip:
 
     def _delete_in_all_folders(self) -> bool:
         """Return True if a filter has sorted a new test message into another folder."""
-        found = [delete_test_messages(self._client, name) for name in self._client.folders()]
-        return any(found)
+        has_new = [delete_test_messages(self._client, name) for name in self._client.folders()]
+        return any(has_new)
 
     def _queued_messages(self) -> list[tuple[PostfixInstance, QueuedMail]]:
         """Return the queued test messages, by local part: an alias may have changed the domain."""

@@ -38,7 +38,7 @@ KINDS = {
 """The agents that put an address on a network interface."""
 
 
-class Address(NamedTuple):
+class FloatingAddress(NamedTuple):
     """A floating address of a site.
 
     is_required: True if the mail services depend on it, so that its failure moves the mail.
@@ -65,15 +65,15 @@ class Address(NamedTuple):
         return values
 
 
-def new_ipv4(group: str, ip: str, prefix: int, card: str) -> Address:
+def new_ipv4(group: str, ip: str, prefix: int, card: str) -> FloatingAddress:
     """Return the main address of a new site.
 
     card: the interface, or "" if its name differs between the nodes.
     """
-    return Address(_new_resource(f"{group}_ip", ip, prefix, card), is_required=True)
+    return FloatingAddress(_new_resource(f"{group}_ip", ip, prefix, card), is_required=True)
 
 
-def new_ipv6(name: str, ip: str, prefix: int, card: str) -> Address:
+def new_ipv6(name: str, ip: str, prefix: int, card: str) -> FloatingAddress:
     """Return an additional IPv6 address.
 
     The address is marked as deprecated. Otherwise the kernel would use it as the source address
@@ -81,7 +81,7 @@ def new_ipv6(name: str, ip: str, prefix: int, card: str) -> Address:
     """
     resource = _new_resource(name, ip, prefix, card)
     resource.parameters["preferred_lft"] = "0"
-    return Address(resource, is_required=False)
+    return FloatingAddress(resource, is_required=False)
 
 
 def _new_resource(name: str, ip: str, prefix: int, card: str) -> Primitive:

@@ -24,7 +24,7 @@ from mailha.products.product import Primitive, Volume
 from mailha.services import contents
 from mailha.services.contents import MTA, SERVICES_AGENT, Contents
 from mailha.site import addresses
-from mailha.site.addresses import Address
+from mailha.site.addresses import FloatingAddress
 from mailha.site.devices import FencingDevice
 
 SYNC, PING = "ocf:mailha:config-sync", "ocf:pacemaker:ping"
@@ -79,7 +79,7 @@ class Site:
     title: str
     nodes: list[str]
     active: str
-    addresses: tuple[Address, ...]
+    addresses: tuple[FloatingAddress, ...]
     volumes: list[Volume]
     server: list[Primitive]
     database: Primitive | None = None
@@ -97,12 +97,12 @@ class Site:
     sbd_disk: str = ""
 
     @property
-    def address(self) -> Address:
+    def address(self) -> FloatingAddress:
         """The main floating address. The MTA follows it, and sends from it."""
         return self.addresses[0]
 
     @property
-    def address6(self) -> Address | None:
+    def address6(self) -> FloatingAddress | None:
         """The additional IPv6 address."""
         return next((address for address in self.addresses[1:] if ":" in address.ip), None)
 
@@ -135,9 +135,9 @@ class Site:
     def from_json(cls, text: str) -> Site:
         """Rebuild a site from the result of to_json()."""
         members: dict[str, Any] = json.loads(text)
-        floating = [Address(Primitive(**members.pop("address")), is_required=True)]
+        floating = [FloatingAddress(Primitive(**members.pop("address")), is_required=True)]
         if address6 := members.pop("address6", None):
-            floating.append(Address(Primitive(**address6), is_required=False))
+            floating.append(FloatingAddress(Primitive(**address6), is_required=False))
         members["addresses"] = tuple(floating)
         for name in ("database", "mta"):
             if members.get(name):
@@ -213,7 +213,7 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
         nodes=nodes,
         active="",
         addresses=tuple(
-            Address(_to_primitive(resource), is_required=resource is floating[0])
+            FloatingAddress(_to_primitive(resource), is_required=resource is floating[0])
             for resource in floating
         ),
         volumes=_volumes(mounts, listed),

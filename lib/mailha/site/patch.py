@@ -118,7 +118,7 @@ class Patch:
 
     def set_parameters(self, running: Cib, name: str, values: Mapping[str, str]) -> None:
         """Change parameters of a resource. Raises errors.Failed if they use rules or references."""
-        resource = next(found for found in all_resources(running) if found.identifier == name)
+        resource = next(known for known in all_resources(running) if known.identifier == name)
         element = running.by_id(name)
         sets = element.findall("instance_attributes") if element is not None else []
         if (

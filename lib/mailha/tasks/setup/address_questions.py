@@ -14,7 +14,7 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node
-from mailha.site.addresses import Address, new_ipv4
+from mailha.site.addresses import FloatingAddress, new_ipv4
 from mailha.site.model import Pair
 from mailha.site.survey import SiteSurvey
 from mailha.steps.corosync import CommonNetwork
@@ -33,7 +33,7 @@ def ask(
     link: CommonNetwork,
     group: str,
     site_survey: SiteSurvey,
-) -> Address:
+) -> FloatingAddress:
     """Return the IPv4 address. address6() then returns the IPv6 address."""
     ip, parts = site_survey.address, []
     if not ip:

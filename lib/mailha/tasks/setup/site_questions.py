@@ -16,7 +16,7 @@ from mailha.products.product import Primitive, Volume
 from mailha.services import guards
 from mailha.services.contents import MAILSERVER, MTA, Contents
 from mailha.site import render, survey
-from mailha.site.addresses import Address
+from mailha.site.addresses import FloatingAddress
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.places import is_within
@@ -336,7 +336,7 @@ class SiteQuestions:
         active: Node,
         site_survey: SiteSurvey,
         contents: Contents,
-        address: Address,
+        address: FloatingAddress,
         volumes: list[Volume],
     ) -> Site:
         """Return the site, without fencing and alerts."""

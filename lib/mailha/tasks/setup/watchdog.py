@@ -83,7 +83,8 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
         ):
             raise errors.Failed(
                 "setup cannot add the watchdog to this fencing topology",
-                remedy=f"give each level a target node, and leave level {render_fencing.LAST_RESORT} free",
+                remedy="give each level a target node, and leave level "
+                f"{render_fencing.LAST_RESORT} free",
             )
         if all(read_config(node).kind == NONE for node in pair.nodes):
             view = roles.read_view(machine)

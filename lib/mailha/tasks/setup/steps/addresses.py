@@ -22,7 +22,7 @@ from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.postfix.settings import MAIN_CF
 from mailha.site import address_files, closed_ports, render, survey
-from mailha.site.addresses import Address, ip_of, is_address, new_ipv6
+from mailha.site.addresses import FloatingAddress, ip_of, is_address, new_ipv6
 from mailha.site.model import Pair
 from mailha.site.patch import Patch
 from mailha.steps import cluster, transitions, units
@@ -280,7 +280,7 @@ class ReloadMta(Step):
 class SetAddress(cluster.ChangeResources):
     """Change the address of a resource. Pacemaker restarts the resources that depend on it."""
 
-    def __init__(self, pair: Pair, address: Address, ip: str) -> None:
+    def __init__(self, pair: Pair, address: FloatingAddress, ip: str) -> None:
         title = f"change the floating address to {ip}"
         if address.is_required:
             title += "; the mail services restart"
