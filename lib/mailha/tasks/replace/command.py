@@ -16,12 +16,12 @@ from mailha.pair.node import Node, local
 from mailha.site import model
 from mailha.site.replacement import RECORD, Replacement, unfinished_replacement
 from mailha.status.gather import View
+from mailha.steps.standby import standby_changes
 from mailha.steps.step import Step
 from mailha.sync import peers
 from mailha.tasks import arguments, joining, preflight, roles, task, unit
 from mailha.tasks.replace import plan
 from mailha.tasks.replace.steps import digests
-from mailha.tasks.setup import running_pair
 
 DESCRIPTION = """\
 Replace NODE with a new machine, without downtime. Run the command on the remaining node. First
@@ -123,7 +123,7 @@ def _ask_and_start(
     pair = new_pair.pair
     preflight.require_network_mounts(pair, new_pair.inventory, pair.site.contents.machine)
     planned.conflicts = plan.conflicts(new_pair)
-    changes = running_pair.standby_changes(pair, new_pair.inventory, planned.conflicts)
+    changes = standby_changes(pair, new_pair.inventory, planned.conflicts)
     planned.bmc, planned.plug = options.bmc or planned.bmc, options.plug or planned.plug
     planned.fencing = plan.choose_fencing(pair, planned.bmc, planned.plug, confirm)
     planned.softdog = plan.choose_softdog(pair, confirm)

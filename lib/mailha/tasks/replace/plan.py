@@ -41,11 +41,13 @@ from mailha.steps import (
     watch_timer,
 )
 from mailha.steps.roles import QUERY_TIMEOUT, SetService
+from mailha.steps.standby import standby_steps
 from mailha.steps.step import Step
 from mailha.steps.switchover import WaitForSync
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
 from mailha.steps.watchdog_config import NONE, read_config, require_not_pausable
 from mailha.tasks import preflight
+from mailha.tasks.extension import plan_extension
 from mailha.tasks.replace import watchdog
 from mailha.tasks.replace.steps import (
     CopyMailhaFiles,
@@ -61,8 +63,6 @@ from mailha.tasks.replace.steps import (
     backing_sizes,
     require_other_disk,
 )
-from mailha.tasks.setup import extend
-from mailha.tasks.setup import plan as setup
 
 MANUAL_REMEDY = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
 
@@ -151,7 +151,7 @@ def corosync_addresses(view: View, node: str) -> list[str]:
 def pair_with(site: Site, here: Node, new: Node) -> NewPair:
     """Return the pair, including everything that the new machine will get. Raises errors.Failed."""
     pair = Pair(site, here, new)
-    extension = extend.plan(pair)
+    extension = plan_extension(pair)
     if not extension.converts:
         return NewPair(pair, extension.survey.inventory, True)
     # In this pair from an earlier release, only the services with a cluster resource move. The
@@ -373,7 +373,7 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
     result: list[Step] = [
         SetService(machine, name, in_service=False),
         RevokeSecrets(pair, planned.secrets),
-        *setup.standby_steps(pair, new_pair.inventory, planned.conflicts),
+        *standby_steps(pair, new_pair.inventory, planned.conflicts),
         CopyMailhaFiles(pair),
         CopySite(pair, systemd_units),
     ]

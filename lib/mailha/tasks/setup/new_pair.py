@@ -16,7 +16,7 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
-from mailha.steps import corosync, data, progress, runner, watch_timer
+from mailha.steps import corosync, data, progress, runner, standby, watch_timer
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing
 from mailha.steps.state import COMMITTED
@@ -29,7 +29,6 @@ from mailha.tasks.setup import (
     move,
     network_questions,
     next_steps,
-    running_pair,
     watchdog,
 )
 from mailha.tasks.setup import plan as setup
@@ -90,12 +89,10 @@ class NewPairSetup:
         pair = _ask(answers, nodes, dry_run=dry_run)
         cluster_steps.append(node_timeout.SetNodeTimeout(nodes, answers.node_timeout))
         with progress.reported(self._terminal.line, lambda: "comparing the users and packages"):
-            standby_changes = running_pair.standby_changes(
-                pair, answers.inventory, answers.conflicts
-            )
+            standby_changes = standby.standby_changes(pair, answers.inventory, answers.conflicts)
         preparation = [
             *watch_timer.settings_steps(pair, answers.watch_answers),
-            *setup.standby_steps(pair, answers.inventory, answers.conflicts),
+            *standby.standby_steps(pair, answers.inventory, answers.conflicts),
             *cluster_steps,
         ]
         fencing_tests = setup.fencing_steps(self._machine, pair.site, nodes)

@@ -11,62 +11,70 @@ from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.prove import proof, reading, verdict
 from mailha.site import render, survey
-from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
-from mailha.steps import cluster, configuration, corosync, fencing, units, volumes
+from mailha.steps import cluster, configuration, corosync, fencing, volumes
 from mailha.steps.corosync import CommonNetwork
-from mailha.steps.packages import InstallPackages
 from mailha.steps.step import Step
-from mailha.steps.users import CreateUsers
-
-
-def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()) -> list[Step]:
-    """Return the steps that install the site's software on the standby.
-
-    First come the guards, the drop-ins that allow only the cluster to start a unit, because a
-    package would start its units when it is installed. The users come next, so that no package
-    takes a uid or gid that the site uses for a different user.
-
-    conflicts: the standby's own units that listen on one of the site's ports.
-    """
-    return [units.GuardStandby(pair, conflicts), CreateUsers(pair.standby, pair.active),
-            InstallPackages(pair.standby, pair.active, inventory.packages, inventory.reassigned)]
 
 
 def cluster_steps(nodes: Sequence[Node], links: Sequence[CommonNetwork]) -> list[Step]:
     """Return the steps that turn two machines into a cluster without resources."""
-    return [*(corosync.ConfigureCorosync(node, nodes, links) for node in nodes),
-            *map(corosync.StartCluster, nodes), corosync.WaitForCluster(nodes)]
+    return [
+        *(corosync.ConfigureCorosync(node, nodes, links) for node in nodes),
+        *map(corosync.StartCluster, nodes),
+        corosync.WaitForCluster(nodes),
+    ]
 
 
-def fencing_steps(machine: Machine, site: Site, nodes: Sequence[Node]
-                  ) -> list[fencing.VerifyFencing]:
+def fencing_steps(
+    machine: Machine, site: Site, nodes: Sequence[Node]
+) -> list[fencing.VerifyFencing]:
     """Return the fencing test for each node.
 
     nodes: both machines, with this one first. This machine is restarted last.
     """
     by_name = {node.name: node for node in nodes}
-    return [fencing.VerifyFencing(machine, node, by_name, site.fencing[node.name],
-                                  site.contents if node.name == site.active else None)
-            for node in reversed(nodes) if site.fencing]
+    return [
+        fencing.VerifyFencing(
+            machine,
+            node,
+            by_name,
+            site.fencing[node.name],
+            site.contents if node.name == site.active else None,
+        )
+        for node in reversed(nodes)
+        if site.fencing
+    ]
 
 
-def disk_steps(pair: Pair, nodes: Sequence[Node], setup_id: str,
-               drbd_definition: Callable[[], str]
-               ) -> list[Step]:
+def disk_steps(
+    pair: Pair, nodes: Sequence[Node], setup_id: str, drbd_definition: Callable[[], str]
+) -> list[Step]:
     """Return the last steps before the migration: pair the nodes, set up DRBD, format the disks.
 
     setup_id: distinguishes the mail that this setup puts on a disk from that of an earlier one.
     drbd_definition: a function that returns the DRBD resource definition.
     """
     site, server = pair.site, survey.product(pair.site.contents.server)
-    mirroring = [*(volumes.CreateMirror(node, pair, drbd_definition) for node in nodes),
-                 volumes.StartMirror(pair)]
-    formatting = [volumes.FormatDisk(
-        pair, volume, setup_id, journal_data=not server or server.journals_data(volume.directories))
-        for volume in site.volumes]
-    return [*map(corosync.DelayBoot, nodes), configuration.PairNodes(*nodes),
-            *(mirroring if site.mirror else []), *formatting]
+    mirroring = [
+        *(volumes.CreateMirror(node, pair, drbd_definition) for node in nodes),
+        volumes.StartMirror(pair),
+    ]
+    formatting = [
+        volumes.FormatDisk(
+            pair,
+            volume,
+            setup_id,
+            journal_data=not server or server.journals_data(volume.directories),
+        )
+        for volume in site.volumes
+    ]
+    return [
+        *map(corosync.DelayBoot, nodes),
+        configuration.PairNodes(*nodes),
+        *(mirroring if site.mirror else []),
+        *formatting,
+    ]
 
 
 def prove(machine: Machine, here: Node, site: Site) -> str:
@@ -81,8 +89,11 @@ def prove(machine: Machine, here: Node, site: Site) -> str:
         if finding.severity == verdict.DATA:
             raise errors.Failed(
                 f"this configuration would not be safe: {finding.story}",
-                remedy=finding.remedy or f"'mailha prove {cluster.DRAFT}' shows the details")
-    return f"Pacemaker's scheduler has simulated {report.single} faults with this configuration: " \
-        "the data are never active on two nodes. The mail service recovers automatically from " \
-        f"{report.single - report.with_outage} of them; 'mailha prove {cluster.DRAFT}' lists the " \
+                remedy=finding.remedy or f"'mailha prove {cluster.DRAFT}' shows the details",
+            )
+    return (
+        f"Pacemaker's scheduler has simulated {report.single} faults with this configuration: "
+        "the data are never active on two nodes. The mail service recovers automatically from "
+        f"{report.single - report.with_outage} of them; 'mailha prove {cluster.DRAFT}' lists the "
         "others."
+    )

@@ -9,7 +9,7 @@ whole site has a value in site.contents.group.
 from __future__ import annotations
 
 import shlex
-from typing import Iterator, Sequence
+from typing import Iterator
 
 from mailha.check import node as facts
 from mailha.check import postfix as postfix_check
@@ -23,11 +23,12 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.site import devices, model
-from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
-from mailha.steps import configuration, packages, runner, users
+from mailha.steps import configuration, runner
 from mailha.steps.postfix import AddPostfix
+from mailha.steps.standby import standby_changes
 from mailha.tasks import preflight
+from mailha.tasks.extension import moves_whole_site, plan_extension
 from mailha.tasks.setup import alert_questions, change, change_questions, extend, inventory_screen
 from mailha.tasks.setup.alert_questions import RECIPIENT, wants_no_alerts
 from mailha.tasks.setup.change_questions import NONE
@@ -251,43 +252,10 @@ def has_new_overrides(questions: Questions, site: Site) -> bool:
     }
 
 
-def standby_changes(
-    pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()
-) -> list[tuple[str, str]]:
-    """Return the users and packages that the standby will get, as items to print.
-
-    conflicts: the standby's own units that listen on one of the site's ports.
-
-    Raises errors.Failed if the users or packages cannot be installed on the standby.
-    """
-    accounts = users.plan(pair.active, pair.standby)
-    software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
-    installs = [name.partition("=")[0] for name in software.install]
-    site_packages = [name for name in installs if name in inventory.packages][:12]
-    rows = [
-        (
-            "New users",
-            errors.join_names(accounts.create)
-            if len(accounts.create) > 12
-            else " ".join(accounts.create),
-        ),
-        ("New ids", ", ".join(accounts.renumber)),
-        (
-            "Installs",
-            installs
-            and f"{len(installs)} packages in the same versions as on "
-            f"{pair.active.name}, including {' '.join(site_packages or installs[:12])}",
-        ),
-        ("Removes", " ".join(software.remove)),
-        ("Masks", conflicts and f"{' '.join(conflicts)}, which would use a port of the site"),
-    ]
-    return [(f"  {heading}", str(text)) for heading, text in rows if text]
-
-
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
     """Ask what to do with new services and data, and apply the answers. Raises errors.Failed."""
-    moves_whole_site = extend.moves_whole_site(Cluster(pair.active).configuration(), pair.site)
-    if moves_whole_site or offer_conversion(terminal, questions, pair.site):
+    running = Cluster(pair.active).configuration()
+    if moves_whole_site(running, pair.site) or offer_conversion(terminal, questions, pair.site):
         try:
             _extend(terminal, questions, pair, dry_run)
         finally:
@@ -298,7 +266,7 @@ def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: boo
 
 
 def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
-    extension = extend.plan(pair)
+    extension = plan_extension(pair)
     is_new = inventory_screen.show(
         terminal,
         pair.active,
@@ -311,7 +279,7 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
             questions, pair.active, extension.survey.inventory, reuse=False
         )
         if any(answers):
-            extension = extend.plan(pair, *answers)
+            extension = plan_extension(pair, *answers)
     planned, inventory = extension.pair, extension.survey.inventory
     inventory_screen.show_own_files(terminal, configuration.exclude_node_specific_files(planned))
     preflight.require_no_fixed_address(planned, inventory)

@@ -32,13 +32,13 @@ from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
 from mailha.sync import peers
 from mailha.tasks import preflight, task, unit
+from mailha.tasks.extension import moves_whole_site
 from mailha.tasks.setup import (
     alert_questions,
     answers_file,
     change,
     change_questions,
     dissolve,
-    extend,
     lock,
     move,
     running_pair,
@@ -312,15 +312,12 @@ class Setup:
             return False
         if not self._questions.is_unattended:
             self._say(change_questions.CHANGE_HINT)
-        if not extend.moves_whole_site(running, site) and running_pair.offer_conversion(
+        if not moves_whole_site(running, site) and running_pair.offer_conversion(
             self._terminal, self._questions, site
         ):
             return True
         # If the whole site moves, both nodes have the same /etc/postfix, so checking one is enough.
-        if (
-            extend.moves_whole_site(running, site)
-            and not SetRelayOrigin(self._here, self._here).done()
-        ):
+        if moves_whole_site(running, site) and not SetRelayOrigin(self._here, self._here).done():
             return True
         # NOT_COMPARED means that the check could not log in to the other node. That counts as work,
         # because setup enables this login.
