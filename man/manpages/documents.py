@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from typing import Dict, Iterable, List, Sequence, Tuple
+import re
+from typing import Sequence
 
 from manpages import markdown, page
 
@@ -19,9 +20,9 @@ HEAD = """\
 
 RUNBOOKS = """\
 # Runbooks
-Most tasks have [one command](operations.md); this page has the rest. bob is the affected node,
-and alice the other one. All commands need root, and work on either node unless one is named. The
-resource names are those of Cyrus. For another mail server, replace them or read its manual page:
+bob is the affected node, and alice the other one. All commands need root, and work on either node
+unless one is named. The resource names are those of Cyrus. The manual page of each mail server has
+these runbooks with its own names, and further ones, such as its upgrade:
 
 | mail server | resource | group | page |
 |---|---|---|---|
@@ -29,73 +30,66 @@ resource names are those of Cyrus. For another mail server, replace them or read
 """
 
 PARAMETERS = """\
-# Parameters
-`man ocf_mailha_cyrus`, `man fence_ipmi` and so on explain each of them. So do
-`crm ra info ocf:mailha:cyrus` and `pcs resource describe ocf:mailha:cyrus`. Defaults are in
-parentheses.
+# Agents and parameters
+`man ocf_mailha_cyrus`, `man fence_ipmi` and so on explain each parameter, and give its default.
+So do `crm ra info ocf:mailha:cyrus` and `pcs resource describe ocf:mailha:cyrus`.
 """
 
 
-def render() -> Dict[str, str]:
+def render() -> dict[str, str]:
     """Return the pages by their names."""
     return {"runbooks.md": runbooks(), "parameters.md": parameters()}
 
 
 def runbooks() -> str:
-    """Return all runbooks: those of Cyrus, then those that only other mail servers have."""
-    names = sorted((f"mailha-{server.agent.name}" for server in MAIL_SERVERS),
-                   key=lambda name: name != "mailha-cyrus")
-    chapters: Dict[str, str] = {}
-    for name in names:
-        chapters = {**markdown.chapters(page.render(f"{name}.7")), **chapters}
-    order = list(markdown.chapters(page.render(f"{names[0]}.7")))
-    titles = order + [title for title in chapters if title not in order]
-    links = {title: f"[{title}](#{markdown.anchor(title)})" for title in titles}
-    text = RUNBOOKS.format(names="".join(
-        f"| {server.name} | `{server.resource}` | `{server.agent.name}` "
-        f"| `man mailha-{server.agent.name}` |\n" for server in MAIL_SERVERS))
+    """Return the runbooks that several mail servers share, with the resource names of Cyrus."""
+    rows = ""
+    of_others: set[str] = set()
+    for server in MAIL_SERVERS:
+        name = server.agent.name
+        rows += f"| {server.name} | `{server.resource}` | `{name}` | `man mailha-{name}` |\n"
+        if name != "cyrus":
+            of_others.update(_chapters(name))
+    chapters = {title: text for title, text in _chapters("cyrus").items() if title in of_others}
+    links = {title: f"[{title}](#{markdown.anchor(title)})" for title in chapters}
+    text = RUNBOOKS.format(names=rows)
     text += "".join(f"- {link}\n" for link in links.values())
-    for title in titles:
-        chapter = chapters[title]
+    for title, chapter in chapters.items():
         for name, link in links.items():
             chapter = chapter.replace(f"`{name}`", link)
         text += f"\n## {title}\n{chapter}\n"
+    text = re.sub(r"`/usr/share/doc/mailha/docs/(\S+)`", r"[\1](\1)", text)
     return HEAD.format(source="man/sections/runbooks") + text
 
 
 def parameters() -> str:
-    """Return the parameters of all agents."""
+    """Return the purpose of each agent, and the names of its parameters."""
     text = HEAD.format(source="the declaration of the agent") + PARAMETERS
     for name in _names("agents"):
         agent: Agent = loading.declaration(name)
-        text += f"\n## ocf:mailha:{name}\n" + _list(
-            (parameter.name, "required" if parameter.required else parameter.default,
-             parameter.short)
-            for parameter in agent.parameters)
-    agents: List[FenceAgent] = [loading.declaration(name) for name in _names("fence")]
-    common = [option
-              for option in agents[0].options if all(option in other.options for other in agents)]
-    text += f"\n## All fence agents\n{_options(common)}"
+        names = ", ".join(f"`{parameter.name}`" for parameter in agent.parameters)
+        text += f"\n## ocf:mailha:{name}\n{agent.short}.\n\n{names}\n"
+    agents: list[FenceAgent] = [loading.declaration(name) for name in _names("fence")]
+    common = list(agents[0].options)
+    for fence_agent in agents:
+        common = [option for option in common if option in fence_agent.options]
+    text += f"\n## All fence agents\n{_options(common)}\n"
     for fence_agent in agents:
         specific = [option for option in fence_agent.options if option not in common]
-        text += f"\n## {fence_agent.name}\n{_options(specific)}"
+        text += f"\n## {fence_agent.name}\n{fence_agent.short}.\n\n{_options(specific)}\n"
     return text
 
 
-def _names(folder: str) -> List[str]:
+def _chapters(server: str) -> dict[str, str]:
+    """Return the runbooks of a mail server by their titles."""
+    return markdown.chapters(page.render(f"mailha-{server}.7"))
+
+
+def _names(folder: str) -> list[str]:
     """Return the agents in a folder of the source."""
     return sorted(path.name for path in (page.CHECKOUT / folder).iterdir() if path.is_file())
 
 
 def _options(options: Sequence[FenceOption]) -> str:
-    """Return a list of the options of a fence agent, and the names of those without effect."""
-    ignored = ", ".join(f"`{option.name}`" for option in options if option.why_ignored)
-    return _list((option.name, option.default or "", option.short) for option in options
-                 if not option.why_ignored) + (f"\nAccepted without effect: {ignored}.\n" if ignored
-                                               else "")
-
-
-def _list(parameters: Iterable[Tuple[str, str, str]]) -> str:
-    """Return a Markdown list of parameters, given as (name, default, description)."""
-    return "".join(f"- `{name}`{f' ({default})' if default else ''}: {text}\n"
-                   for name, default, text in parameters)
+    """Return the names of the options that have an effect."""
+    return ", ".join(f"`{option.name}`" for option in options if not option.why_ignored)

@@ -106,9 +106,11 @@ def test_no_link_is_broken(page: Path) -> None:
         assert not anchor or anchor in anchors(path), f"{target}#{anchor}"
 
 
-def test_readme_links_to_every_page() -> None:
-    assert [page.name for page in CHECKOUT.glob("docs/*.md")
-            if f"(docs/{page.name})" not in README] == []
+def test_readme_links_to_an_index_of_every_page() -> None:
+    assert "(docs/README.md)" in README
+    index = (CHECKOUT / "docs/README.md").read_text()
+    pages = {page.name for page in CHECKOUT.glob("docs/*.md")} - {"README.md"}
+    assert [name for name in pages if f"({name})" not in index] == []
 
 
 BY_HAND = (CHECKOUT / "docs/by-hand.md").read_text()
