@@ -38,7 +38,7 @@ class AlertNode(ScriptedNode):
     """A node that stores its settings, and whose IMAP server accepts one password."""
 
     def __init__(self, name, address):
-        super().__init__(name, {"domain=town.example": "", "domain=": OSError(),
+        super().__init__(name, {"mydestination": "town.example",
                                 "is-active": OSError(), "ip -one": f"2: eth0 inet {address}/24"})
         self.logins = []
 
@@ -222,15 +222,15 @@ def test_a_dry_run_shows_the_steps_and_changes_nothing(pair, more, dry_run):
 
 def test_pacemaker_alert_stays_until_both_nodes_pass_the_test(pair):
     pair.recipient = ADMIN
-    pair.standby.outputs[
-        "alert test"] = "alice: FAILED: the relay did not answer; check the firewall"
+    pair.standby.outputs["alert test"] = errors.Failed(
+        "alice: FAILED: the relay did not answer; check the firewall")
     output = pair.set_up(RELAY)
     assert "warning: the test alert from alice failed: the relay did not answer; check the" \
         in output
     assert "bob has sent a test alert" in output and pair.ran("--delete") == [False, False]
     del pair.standby.outputs["alert test"]
     pair.set_up(RELAY)
-    assert '--delete --scope alerts --xml-text \'<alert id="mailha_alert"/>' in pair.active.log
+    assert '--delete --xml-text <alert id="mailha_alert" />' in pair.active.log
 
 
 def test_old_answers_need_no_login_and_missing_settings_are_shown(pair):

@@ -185,7 +185,7 @@ def test_questions_are_wrapped_between_words(monkeypatch, capsys):
 
 def test_help_and_manual_list_every_answer():
     names = re.findall(r'(?:_ask|questions)\.(?!ask_)\w+\(\s*f?"([a-z-]+)', "".join(
-        path.read_text() for path in LIBRARY.glob("setup/*.py")))
+        path.read_text() for path in LIBRARY.glob("tasks/setup/*.py")))
     page = (LIBRARY.parents[1] / "man/sections/setup.in").read_text().replace("\\-", "-")
     assert len(names) > 10
     for name in names:

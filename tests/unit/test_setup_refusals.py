@@ -40,8 +40,9 @@ def answers(text):
     ("dnf", "pacemaker-cli iproute openssh-clients python3-lxml"),
     ("zypper", "pacemaker-cli iproute2 openssh-clients python3-lxml")])
 def test_missing_packages_have_the_names_of_the_distribution(tool, packages):
-    bob = ScriptedNode("bob", {"for program": "cibadmin ip ssh", "lxml": NO,
-                               f"command -v {tool}": tool})
+    missing = {"cibadmin", "ip", "ssh", "drbdadm", "apt", "dnf", "zypper"} - {tool}
+    bob = ScriptedNode("bob", {"lxml": NO})
+    bob.has_program = lambda name: name not in missing
     with refused(f"on bob: {tool} install {packages}$"):
         preflight.require_tools([bob])
     with refused(f"on bob: {tool} install drbd"):
@@ -98,7 +99,7 @@ def test_setting_with_only_one_node_address_is_bound(tmp_path, text, is_bound):
 
 
 @pytest.mark.parametrize("of_standby, stays, words", [
-    ("nas:/mail", [], ""), (NO, ["/mnt/nas"], ""), (NO, [], "/mnt/nas on bob, but not on alice")])
+    ("nas:/mail", [], ""), ("", ["/mnt/nas"], ""), ("", [], "/mnt/nas on bob, but not on alice")])
 def test_a_network_mount_that_the_standby_lacks_is_refused(of_standby, stays, words):
     pair = Pair(None, ScriptedNode("bob", {"findmnt": "nas:/mail"}),
                 ScriptedNode("alice", {"findmnt": of_standby}))
@@ -112,8 +113,8 @@ def exceptions(text):
     """Return the lists of an answers file: stays, runs on both nodes, and also moves."""
     units = [InventoryUnit(f"{name}.service", package=name.lower())
              for name in ("rspamd", "Backup")]
-    return tuple(inventory_screen.ask(answers(text), ScriptedNode("bob", {"/gone": NO}),
-                                      Inventory(units), reuse=False))
+    bob = ScriptedNode("bob", {"/gone": NO, "test -L": NO})
+    return tuple(inventory_screen.ask(answers(text), bob, Inventory(units), reuse=False))
 
 
 @pytest.mark.parametrize("text, stays, both, moves", [

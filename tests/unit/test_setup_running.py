@@ -16,7 +16,7 @@ from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.site import render
 from mailha.site.model import Pair
-from mailha.tasks.setup import next_steps, running_pair
+from mailha.tasks.setup import comparison, next_steps
 from mailha.tasks.setup.change_questions import ChangeQuestions
 
 AS_SET_UP = """address: 203.0.113.100
@@ -40,7 +40,7 @@ def compare(answers, recipient="admin@example.com", dry_run=False, settings=""):
                                 "one-node": "Backup.service", "postconf": OSError(),
                                 "watch.conf": settings})
     output = io.StringIO()
-    running_pair.compare_answers(Terminal(output, output), questions.Questions(
+    comparison.compare_answers(Terminal(output, output), questions.Questions(
         FakeMachine(), questions.parse(answers)), node, dry_run=dry_run)
     return output.getvalue(), [
         element.get("value") for command in node.ran if "--modify" in command

@@ -70,6 +70,11 @@ class Cluster:
         """Merge XML into the configuration."""
         self.node.run(MODIFY, stdin=patch, timeout=TIMEOUT)
 
+    def modify_resource(self, patch: str) -> None:
+        """Merge XML into an existing resource, which may be in a group."""
+        command = ["cibadmin", "--modify", "--xml-pipe", "--scope", "resources"]
+        self.node.run(command, stdin=patch, timeout=TIMEOUT)
+
     def draft(self, patch: str, path: str) -> str:
         """Save a copy of the CIB on the node, merge XML into that copy, and return the result."""
         document = self.node.run(["cibadmin", "--query"], timeout=TIMEOUT)

@@ -47,7 +47,8 @@ class Program(NamedTuple):
 POSTFIX_FILES = ("/etc/postfix/main.cf", "/etc/postfix/master.cf")
 
 POSTFIX_NAME = Program(
-    units=("postfix*.service",), files=("/etc/postfix*/main.cf",),
+    units=("postfix*.service",),
+    files=("/etc/postfix*/main.cf",),
     configure="""\
 # Without myhostname, Postfix takes its name and its local domains from the node.
 for directory in $(postconf -h config_directory multi_instance_directories); do
@@ -55,8 +56,11 @@ for directory in $(postconf -h config_directory multi_instance_directories); do
         postconf -c "$directory" -e "myhostname = $(postconf -c "$directory" -h myhostname)"
 done
 """,
-    queues=[f"/var/spool/postfix*/{part}"
-            for part in ("maildrop", "incoming", "active", "deferred", "hold")])
+    queues=[
+        f"/var/spool/postfix*/{part}"
+        for part in ("maildrop", "incoming", "active", "deferred", "hold")
+    ],
+)
 
 STANDBY_POSTFIX, STANDBY_EXIM = "/etc/mailha/postfix", "/etc/mailha/exim.conf"
 STANDBY_POSTFIX_FILE = f"{STANDBY_POSTFIX}/main.cf"
@@ -141,7 +145,8 @@ error    unix - - n -     - error
 retry    unix - - n -     - error
 END
 {SET_ORIGIN}systemctl enable --quiet --now --no-block mailha-postfix.service
-""")
+""",
+)
 
 
 def _defer_unknown_recipients(name: str, reply_code: str) -> str:
@@ -158,26 +163,34 @@ fi
 
 
 DOVECOT = Program(
-    agent="dovecot_imapd", files=(*POSTFIX_FILES, "/etc/postfix/dovecot-replies"),
-    configure=_defer_unknown_recipients("dovecot", "550") + """\
+    agent="dovecot_imapd",
+    files=(*POSTFIX_FILES, "/etc/postfix/dovecot-replies"),
+    configure=_defer_unknown_recipients("dovecot", "550")
+    + """\
 # If Postfix uses Dovecot for SASL, smtpd exits while Dovecot is down. By default Postfix then
 # accepts no mail for a minute.
 if [ "$(postconf -h smtpd_sasl_type 2>/dev/null)" = dovecot ] &&
         [ -z "$(postconf -n service_throttle_time)" ]; then
     postconf -e 'service_throttle_time = 5s'
 fi
-""")
+""",
+)
 
-KOPANO = Program(agent="kopano_services", files=(*POSTFIX_FILES, "/etc/postfix/kopano-replies"),
-                 configure=_defer_unknown_recipients("kopano", "503"))
+KOPANO = Program(
+    agent="kopano_services",
+    files=(*POSTFIX_FILES, "/etc/postfix/kopano-replies"),
+    configure=_defer_unknown_recipients("kopano", "503"),
+)
 
 CYRUS = Program(
-    agent="cyrus_imapd", files=("/etc/imapd.conf",),
+    agent="cyrus_imapd",
+    files=("/etc/imapd.conf",),
     configure="""\
 # The passwords in sasldb2 are valid only for this name, which defaults to the node name.
 grep -qi '^servername *:' /etc/imapd.conf ||
     edit /etc/imapd.conf append "servername: $(uname -n)"
-""")
+""",
+)
 
 _EXIM = """\
 exim=$(command -v exim4 || command -v exim)
@@ -187,9 +200,14 @@ spool=$(value spool_directory)
 
 EXIM = Program(
     units=("exim4.service", "exim.service"),
-    files=("/etc/exim4/exim4.conf", "/etc/exim4/exim4.conf.localmacros",
-           "/etc/exim4/conf.d/main/000_mailha", "/etc/exim/exim.conf"),
-    configure=_EXIM + """\
+    files=(
+        "/etc/exim4/exim4.conf",
+        "/etc/exim4/exim4.conf.localmacros",
+        "/etc/exim4/conf.d/main/000_mailha",
+        "/etc/exim/exim.conf",
+    ),
+    configure=_EXIM
+    + """\
 config=$($exim -bP config_file)
 add() {
     # Exim refuses an option or macro that is set twice.
@@ -210,7 +228,8 @@ add queue_only_file "$spool/mailha-standby"
 # Other mail servers check the address from which mail comes. Debian's transport has this macro.
 add REMOTE_SMTP_INTERFACE "$address"
 """,
-    standby=_EXIM + """\
+    standby=_EXIM
+    + """\
 cat >/etc/mailha/exim.conf <<END
 # Made by 'mailha setup': relays the mail of this node's own programs while it is the standby.
 spool_directory = $spool
@@ -235,7 +254,8 @@ unshare --mount sh -ec '
     ! command -v update-exim4.conf >/dev/null || update-exim4.conf' - "$spool"
 systemctl enable --quiet --now --no-block mailha-exim.service
 """,
-    queues=("/var/spool/exim4/input", "/var/spool/exim/input"))
+    queues=("/var/spool/exim4/input", "/var/spool/exim/input"),
+)
 
 _REDIS = """\
 config=$(ls -U ${instance:+/etc/redis/redis-$instance.conf /etc/valkey/valkey-$instance.conf} \\
@@ -253,7 +273,8 @@ command that talks to the server.
 REDIS = Program(
     units=("redis*.service", "valkey*.service"),
     files=("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf"),
-    configure=_REDIS + """\
+    configure=_REDIS
+    + """\
 # By default Redis saves changes up to an hour late. The running server must write the first
 # append-only file: if Redis were simply restarted with the new setting, it would come up empty.
 if [ "$(setting appendonly)" = yes ]; then
@@ -267,63 +288,66 @@ else
     echo "Redis would lose its latest changes in a power cut; run 'CONFIG SET appendonly yes'," \\
         "then 'CONFIG REWRITE'"
 fi
-""")
+""",
+)
 
 POSTGRESQL = Program(
     units=("postgresql*.service",),
     configure="""\
 [ "$(runuser -u postgres -- psql -Atc 'show fsync' 2>/dev/null)" != off ] ||
     echo "PostgreSQL has fsync = off, so a power cut can destroy its data"
-""")
+""",
+)
 
 FAIL2BAN = Program(
-    units=("fail2ban.service",), files=("/etc/logrotate.d/fail2ban",),
+    units=("fail2ban.service",),
+    files=("/etc/logrotate.d/fail2ban",),
     configure="""\
 # Otherwise logrotate fails every night on the standby.
 edit /etc/logrotate.d/fail2ban change '(?!.*[|][|]).*fail2ban-client flushlogs.*' '\\g<0> || true'
 """,
-    note="fail2ban runs on the active node only, and does not protect SSH on the standby.")
+    note="fail2ban runs on the active node only, and does not protect SSH on the standby.",
+)
 
 OTHER_MTAS = Program(
     units=("courier-mta.service", "sendmail.service", "opensmtpd.service"),
-    queues=("/var/lib/courier/msgs", "/var/lib/courier/msgq", "/var/spool/mqueue*",
-            "/var/spool/smtpd/queue"),
+    queues=(
+        "/var/lib/courier/msgs",
+        "/var/lib/courier/msgq",
+        "/var/spool/mqueue*",
+        "/var/spool/smtpd/queue",
+    ),
     note="Mail from the standby's local programs, such as smartd, stays in the standby's queue: "
-         "mailha can relay it only with Postfix or Exim.")
+    "mailha can relay it only with Postfix or Exim.",
+)
 
-TABLE = (POSTFIX_NAME, POSTFIX, DOVECOT, KOPANO, CYRUS, EXIM, REDIS, POSTGRESQL, FAIL2BAN,
-         OTHER_MTAS)
+TABLE = (
+    POSTFIX_NAME,
+    POSTFIX,
+    DOVECOT,
+    KOPANO,
+    CYRUS,
+    EXIM,
+    REDIS,
+    POSTGRESQL,
+    FAIL2BAN,
+    OTHER_MTAS,
+)
 
 
 # Scripts that the setup steps use to query and control the MTA and the standby's local mail relay
 
-READ_RELAYHOST = "postconf -xh relayhost"
-
-IS_LOCAL_DOMAIN = """\
-set -f
-if command -v postconf >/dev/null; then
-    for entry in $(postconf -xh mydestination virtual_mailbox_domains virtual_alias_domains |
-            tr , ' '); do
-        case $entry in
-            /*) grep -qixF -- "$domain" "$entry" ;;
-            *:*) timeout 10 postmap -q "$domain" "$entry" ;;
-            *) echo "$entry" | grep -qixF -- "$domain" ;;
-        esac && exit 0
-    done
-    exit 1
-fi
-exim=$(command -v exim4 || command -v exim)
-[ "$($exim -be "\\${if match_domain{$domain}{+local_domains}}")" = true ]"""
-"""Succeeds if the MTA delivers mail for $domain locally."""
-
-IS_RELAY_ENABLED = ("systemctl is-enabled --quiet mailha-postfix || "
-                    "systemctl is-enabled --quiet mailha-exim")
+IS_RELAY_ENABLED = (
+    "systemctl is-enabled --quiet mailha-postfix || systemctl is-enabled --quiet mailha-exim"
+)
 
 READ_RELAY_ORIGIN = f"postconf -c {STANDBY_POSTFIX} -nh myorigin"
 CHANGE_RELAY_ORIGIN = f"{SET_ORIGIN}systemctl try-restart mailha-postfix"
 
-REMOVE_RELAY = ("systemctl disable --quiet --now mailha-postfix mailha-exim\n"
-                f"rm -rf {STANDBY_POSTFIX} {STANDBY_EXIM}")
+REMOVE_RELAY = (
+    "systemctl disable --quiet --now mailha-postfix mailha-exim\n"
+    f"rm -rf {STANDBY_POSTFIX} {STANDBY_EXIM}"
+)
 
 
 class Dump(NamedTuple):
@@ -344,33 +368,61 @@ class Dump(NamedTuple):
 
 
 DUMPS = (
-    Dump("mariadb", ("mariadb.service", "mariadb@*.service", "mysql.service", "mysqld.service"),
-         ("mysql", "mariadb"), "sql", """\
+    Dump(
+        "mariadb",
+        ("mariadb.service", "mariadb@*.service", "mysql.service", "mysqld.service"),
+        ("mysql", "mariadb"),
+        "sql",
+        """\
 "$(command -v mariadb-dump || echo mysqldump)" ${instance:+--defaults-group-suffix=.$instance} \\
     --all-databases --single-transaction --routines --events --hex-blob --max-allowed-packet=1G \\
     >"$file"
-"""),
-    Dump("postgresql", ("postgresql.service", "postgresql[@-]*.service"), ("pgsql",), "sql", """\
+""",
+    ),
+    Dump(
+        "postgresql",
+        ("postgresql.service", "postgresql[@-]*.service"),
+        ("pgsql",),
+        "sql",
+        """\
 # Debian's instance 15-main is the cluster 15/main.
 [ -z "$instance" ] || export PGCLUSTER="${instance%%-*}/${instance#*-}"
 runuser -u postgres -- pg_dumpall --no-password --clean --if-exists >"$file"
-"""),
-    Dump("slapd", ("slapd.service",), ("slapd",), "ldif", """\
+""",
+    ),
+    Dump(
+        "slapd",
+        ("slapd.service",),
+        ("slapd",),
+        "ldif",
+        """\
 settings=$(slapcat -n 0)
 printf '%s\\n' "$settings" | sed -n 's/^olcSuffix: //p' | while read -r suffix; do
     slapcat -b "$suffix"
 done >"$file"
-"""),
-    Dump("redis", ("redis.service", "valkey.service", "redis-server*.service",
-                   "valkey-server*.service"), ("redis",), "rdb", _REDIS + """\
+""",
+    ),
+    Dump(
+        "redis",
+        ("redis.service", "valkey.service", "redis-server*.service", "valkey-server*.service"),
+        ("redis",),
+        "rdb",
+        _REDIS
+        + """\
 $client --rdb "$file"
-"""))
+""",
+    ),
+)
 
 
 def rows_for_site(site: Contents) -> list[Program]:
     """Return the rows that apply to a site."""
-    return [row for row in TABLE if row.agent in site.guarded.values() or any(
-        fnmatch(unit.name, pattern) for unit in site.units for pattern in row.units)]
+    return [
+        row
+        for row in TABLE
+        if row.agent in site.guarded.values()
+        or any(fnmatch(unit.name, pattern) for unit in site.units for pattern in row.units)
+    ]
 
 
 def with_variables(text: str, address: str, nodes: Iterable[str], origin: str = "") -> str:
@@ -378,5 +430,7 @@ def with_variables(text: str, address: str, nodes: Iterable[str], origin: str = 
 
     nodes: the fixed addresses of the nodes.
     """
-    return f"address={shlex.quote(address)}; nodes={shlex.quote(' '.join(nodes))}; " \
+    return (
+        f"address={shlex.quote(address)}; nodes={shlex.quote(' '.join(nodes))}; "
         f"origin={shlex.quote(origin)}\n{text}"
+    )

@@ -31,7 +31,7 @@ def read(nodes: Sequence[Node], *, strict: bool = False) -> WatchSettings:
     strict: raise errors.Failed for a line that is not understood, which a rewrite would lose.
     """
     for node in nodes:
-        if text := node.query(f"cat {FILE}"):
+        if text := (node.read(FILE) or "").strip():
             settings, mistakes = watch_settings.parse(os.fsencode(text))
             if strict and mistakes:
                 raise errors.Failed(f"on {node.name}: {mistakes[0]}")
@@ -60,11 +60,9 @@ class WriteWatchSettings(Step):
     def apply(self) -> None:
         """Save the old file for --undo, and write the new one."""
         settings = replace(read(self._nodes, strict=True), **self._answers)
-        self.node.run(
-            f"umask 077; mkdir -p {os.path.dirname(WATCH_BEFORE)}\n"
-            f"[ -e {WATCH_BEFORE} ] || [ ! -e {FILE} ] || cp {FILE} {WATCH_BEFORE}\n"
-            f"touch {WATCH_BEFORE}"
-        )
+        if not self.node.exists(WATCH_BEFORE):
+            self.node.make_directory(os.path.dirname(WATCH_BEFORE), 0o700)
+            self.node.write(WATCH_BEFORE, self.node.read(FILE) or "", 0o600)
         self.node.write(FILE, settings.to_text(), MODE)
 
 
@@ -82,14 +80,17 @@ class StartTimer(Step):
 
     def done(self) -> bool:
         """Return True if the timer is enabled and active."""
-        return self.node.test(f"[ -e {LINK} ]; systemctl is-active --quiet {TIMER}")
+        if not self.node.exists(LINK):
+            return False
+        return self.node.succeeds(["systemctl", "is-active", "--quiet", TIMER])
 
     def apply(self) -> None:
         """Start the timer. A failed probe does not fail the step: `mailha status` reports it."""
-        self.node.run(f"systemctl enable --quiet --now {TIMER}; sync {os.path.dirname(LINK)}")
+        self.node.run(["systemctl", "enable", "--quiet", "--now", TIMER])
+        self.node.run(["sync", os.path.dirname(LINK)])
         if self._wait:
-            self.node.query(
-                f"timeout {FIRST_PROBE_TIMEOUT:.0f} systemctl start {SERVICE}",
+            self.node.attempt(
+                ["timeout", f"{FIRST_PROBE_TIMEOUT:.0f}", "systemctl", "start", SERVICE],
                 timeout=FIRST_PROBE_TIMEOUT + 30,
             )
 

@@ -11,9 +11,10 @@ from mailha.check import companions
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors, text_files
 from mailha.pair.cluster import Cluster
+from mailha.pair.node import Node
 from mailha.products.catalog import in_cluster
 from mailha.products.mariadb.product import PRODUCT as MARIADB
-from mailha.services.contents import MAILSERVER, MTA, Contents
+from mailha.services.contents import MAILSERVER, MTA, Contents, SiteUnit
 from mailha.site import survey
 from mailha.site.model import Pair, Site
 from mailha.site.survey import SiteSurvey
@@ -87,9 +88,8 @@ def _initial_contents(pair: Pair, running: Cib) -> Contents:
     """Return the contents for a pair that has none yet, using the answers from earlier setups."""
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
-    stays = text_files.parse_list(
-        text_files.decode(os.fsencode(pair.active.query(f"cat {companions.ONE_NODE_FILE}")))
-    )
+    text = pair.active.read(companions.ONE_NODE_FILE) or ""
+    stays = text_files.parse_list(text_files.decode(os.fsencode(text)))
     return Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
 
 
@@ -113,33 +113,28 @@ def _keep_existing_units(
     A unit is dropped only if it was removed or masked, or if it now belongs to the machine.
     """
     staying = {unit.name for unit in site_survey.inventory.staying}
-    states = (
-        pair.active.run(
-            "systemctl show --property=LoadState --value -- "
-            + " ".join(f"'{unit.name}'" for unit in before.units)
-        ).split()
-        if before.units
-        else []
-    )
-    old_units = {
-        unit.name: unit
-        for unit, state in zip(before.units, states)
-        if state == "loaded" and unit.name not in staying
-    }
-    gone = {unit.name for unit in before.units} - old_units.keys()
-    new_units = {
-        unit.name: unit for unit in new_contents.units if unit.daemon or unit.name not in old_units
-    }
-    merged = {
-        **old_units,
-        **{
-            name: unit._replace(part=old_units[name].part) if name in old_units else unit
-            for name, unit in new_units.items()
-        },
-    }
+    units = {}
+    for unit in _loaded(pair.active, before.units):
+        if unit.name not in staying:
+            units[unit.name] = unit
+    gone = {unit.name for unit in before.units} - units.keys()
+    for unit in new_contents.units:
+        if unit.name not in units:
+            units[unit.name] = unit
+        elif unit.daemon:
+            units[unit.name] = unit._replace(part=units[unit.name].part)
     guarded = {
         name: resource for name, resource in before.guarded.items() if name not in gone | staying
     }
     return new_contents._replace(
-        units=list(merged.values()), guarded={**new_contents.guarded, **guarded}
+        units=list(units.values()), guarded={**new_contents.guarded, **guarded}
     )
+
+
+def _loaded(node: Node, units: Sequence[SiteUnit]) -> list[SiteUnit]:
+    """Return the units that are neither removed nor masked."""
+    if not units:
+        return []
+    names = [unit.name for unit in units]
+    states = node.run(["systemctl", "show", "--property=LoadState", "--value", "--", *names])
+    return [unit for unit, state in zip(units, states.split()) if state == "loaded"]

@@ -57,7 +57,7 @@ def log_in(machine: Machine, terminal: Terminal, address: str, *, may_wait: bool
 def _read_name(host: Node) -> str:
     """Set the name of a machine. Return why the login has failed, "" if it has not."""
     try:
-        host.name = host.run("hostname -s")
+        host.name = host.run(["hostname", "-s"])
     except errors.Failed as error:
         return error.reason
     return ""

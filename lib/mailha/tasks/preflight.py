@@ -7,12 +7,11 @@ only after clients have been locked out.
 
 from __future__ import annotations
 
-import shlex
 from typing import Sequence
 
 import mailha
 from mailha.common import errors
-from mailha.pair.node import Node
+from mailha.pair.node import Node, shell
 from mailha.pair.software import install_hint
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
@@ -31,25 +30,28 @@ TOOLS = {
 }
 """The programs that each machine needs, and their Debian packages."""
 
+HAS_LXML = """$(sed -n '1s/^#!//p' $(command -v mailha)) -c 'import lxml.etree'"""
+"""Asks mailha's own interpreter, which is in a virtual environment if pip has installed it."""
+
+_NOT_MOUNTED = 1
+
+
+def release_of(node: Node) -> str:
+    """Return a node's release of mailha, or "" if mailha is missing or does not start."""
+    return node.attempt(["mailha", "--version"]).stdout.strip().rpartition(" ")[2]
+
 
 def require_tools(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed if a node lacks a program, or has a different release of mailha."""
     for node in nodes:
-        missing = [
-            TOOLS[program]
-            for program in node.run(
-                f"for program in {' '.join(TOOLS)}; do command -v $program >/dev/null || echo $program;"
-                " done"
-            ).split()
-        ]
-        # The interpreter of mailha is that of a virtual environment if pip has installed it.
-        if not node.test("$(sed -n '1s/^#!//p' $(command -v mailha)) -c 'import lxml.etree'"):
+        missing = [package for program, package in TOOLS.items() if not node.has_program(program)]
+        if not node.succeeds(shell(HAS_LXML)):
             missing.append("python3-lxml")
         if missing:
             raise errors.Failed(
                 f"{node.name} is missing {', '.join(missing)}", remedy=install_hint(node, *missing)
             )
-        release = node.query("mailha --version").rpartition(" ")[2]
+        release = release_of(node)
         if release != mailha.__version__:
             raise errors.Failed(
                 f"{node.name} has mailha {release or 'of an unknown release'}, but "
@@ -64,14 +66,8 @@ def require_no_fixed_address(pair: Pair, inventory: Inventory) -> None:
     Such a service would not work after a failover, because the standby does not have that address.
     Clients could not reach it either, because they connect to the floating address.
     """
-    active_addresses, standby_addresses = (
-        [
-            str(card.interface.ip)
-            for card in corosync.cards(node)
-            if str(card.interface.ip) != pair.site.ip
-        ]
-        for node in pair.nodes
-    )
+    active_addresses = _fixed_addresses(pair.active, pair.site.ip)
+    standby_addresses = _fixed_addresses(pair.standby, pair.site.ip)
     files = pair.active.call(
         configuration.bound_files,
         listed=pair.site.contents.to_json(),
@@ -98,23 +94,28 @@ def require_no_fixed_address(pair: Pair, inventory: Inventory) -> None:
         )
 
 
+def _fixed_addresses(node: Node, floating: str) -> list[str]:
+    addresses = [str(card.interface.ip) for card in corosync.cards(node)]
+    return [address for address in addresses if address != floating]
+
+
 def require_network_mounts(pair: Pair, inventory: Inventory, stays: Sequence[str]) -> None:
     """Raise errors.Failed if a network mount is missing on the standby.
 
     stays: the paths that belong to the machine, and so need not be mounted on the standby.
     """
     for path in inventory.network:
-        sources = [
-            node.query(
-                f"findmnt --noheadings --output SOURCE --types noautofs --mountpoint "
-                f"{shlex.quote(path)}"
-            )
-            for node in pair.nodes
-        ]
-        if path not in stays and not sources[1]:
+        if path not in stays and not _mount_source(pair.standby, path):
+            source = _mount_source(pair.active, path)
             raise errors.Failed(
-                f"{sources[0]} is mounted at {path} on {pair.active.name}, but not on "
+                f"{source} is mounted at {path} on {pair.active.name}, but not on "
                 f"{pair.standby.name}",
                 remedy="either add it to /etc/fstab there and mount it, or answer that it belongs "
                 "to the machine",
             )
+
+
+def _mount_source(node: Node, path: str) -> str:
+    """Return what is mounted at a path, or "" if nothing is."""
+    command = ["findmnt", "--noheadings", "--output", "SOURCE", "--types", "noautofs"]
+    return node.run([*command, "--mountpoint", path], accept=(0, _NOT_MOUNTED))

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import Callable
 
 from mailha.alerts import delivery
@@ -24,24 +24,26 @@ from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
 from mailha.site import model
 from mailha.site.model import Pair
-from mailha.site.watch_settings import FILE, NAMES, TIMER, WatchSettings, parse
+from mailha.site.watch_settings import FILE, TIMER, WatchSettings, parse
 from mailha.steps import runner, watch_timer
+from mailha.tasks.setup.alert_answers import (
+    ALERT_PREFIX,
+    NONE,
+    RECIPIENT,
+    TEST_PREFIX,
+    email_in,
+    empty_if_none,
+    is_url,
+    settings_in_file,
+    settings_with_prefix,
+    wants_no_alerts,
+)
 from mailha.tasks.setup.steps import alerts
 
-RECIPIENT = "alert-to"
-"""The name of the answer that specifies the email address or webhook URL for alerts."""
-
-NONE = "none"
-"""The answer that omits or removes a setting."""
-
-NO_RELAY_NOTE = ("Without 'alert-relay' or 'alert-webhook', you get no alert when mail stops "
-                 "flowing, and alerts are sent through the mail server that they report on.")
-
-ALERT_PREFIX, TEST_PREFIX = "alert", "test"
-"""The name prefixes of the alert settings and of the test mailbox settings.
-
-If one setting changes, all settings with its prefix are written.
-"""
+NO_RELAY_NOTE = (
+    "Without 'alert-relay' or 'alert-webhook', you get no alert when mail stops "
+    "flowing, and alerts are sent through the mail server that they report on."
+)
 
 
 class WatchQuestions:
@@ -57,7 +59,7 @@ class WatchQuestions:
         self._questions = questions
         self._pair = pair
         self._current = watch_timer.read(pair.nodes)
-        self._email = _email_in(questions.proposed(RECIPIENT))
+        self._email = email_in(questions.proposed(RECIPIENT))
         self.answers: dict[str, str] = {}
         self.recipient = ""
 
@@ -73,8 +75,9 @@ class WatchQuestions:
             if not is_brief:
                 self._ask_mailbox()
         # Fail now if a node's settings file has an invalid line, which a rewrite would lose.
-        for node in self._pair.nodes if self.answers else ():
-            watch_timer.read([node], strict=True)
+        if self.answers:
+            for node in self._pair.nodes:
+                watch_timer.read([node], strict=True)
         if self._email and not alerts.recipient_error(self._pair.active, self._email):
             self.recipient = self._email
 
@@ -84,90 +87,122 @@ class WatchQuestions:
         return replace(self._current, **self.answers)
 
     def _read_answers_file(self) -> None:
-        self.answers = _settings_in_file(self._questions, self._current,
-                                         self._pair.site.recipient or self._email)
+        self.answers = settings_in_file(
+            self._questions, self._current, self._pair.site.recipient or self._email
+        )
         settings, problem = self.settings, ""
         if not settings.has_alerts and self._email not in ("", self._pair.site.recipient):
             problem = self._validate_email()
         if "alert_relay" in self.answers:
             problem = problem or self._validate_alerts(settings)
-        if _settings_with_prefix(settings, TEST_PREFIX) != _settings_with_prefix(self._current,
-                                                                                 TEST_PREFIX):
+        mailbox = settings_with_prefix(settings, TEST_PREFIX)
+        if mailbox != settings_with_prefix(self._current, TEST_PREFIX):
             problem = problem or self._validate_mailbox(settings)
         if problem:
             raise errors.Failed(problem, remedy="correct the answers file")
 
     def _ask_alerts(self, is_brief: bool) -> None:
         if self._current.has_alerts:
-            self._terminal.say(f"Alerts are sent {delivery.describe(self._current)}, as set in "
-                               f"{FILE}.")
+            self._terminal.say(
+                f"Alerts are sent {delivery.describe(self._current)}, as set in {FILE}."
+            )
             return
         while True:
             settings = self._ask_alert_settings(is_brief)
-            problem = self._validate_alerts(settings) if settings.has_alerts \
-                else self._email and self._validate_email()
+            problem = ""
+            if settings.has_alerts:
+                problem = self._validate_alerts(settings)
+            elif self._email:
+                problem = self._validate_email()
             if not problem:
-                self.answers.update(_settings_with_prefix(settings, ALERT_PREFIX)
-                                    if settings.has_alerts else {})
-                return
+                break
             self._terminal.line(f"  {problem}")
+        if settings.has_alerts:
+            self.answers.update(settings_with_prefix(settings, ALERT_PREFIX))
 
     def _ask_alert_settings(self, is_brief: bool) -> WatchSettings:
         """Ask once for each alert setting."""
         answer = self._questions.ask_once(
             "email address for alerts, not on this mail server; or the URL of a webhook; or "
-            f"'{NONE}'", self._pair.site.recipient or self._email or NONE,
-            lambda text: _first_problem(WatchSettings(alert_webhook=text)) if _is_url(text)
-            else _email_in(text) and alerts.address_error(text))
-        self._email = _email_in(answer)
+            f"'{NONE}'",
+            self._pair.site.recipient or self._email or NONE,
+            _validate_destination,
+        )
+        self._email = email_in(answer)
         self._questions.remember(RECIPIENT, self._email or NONE)
         if not self._email:
-            return WatchSettings(alert_webhook=answer if _is_url(answer) else "")
+            return WatchSettings(alert_webhook=answer if is_url(answer) else "")
         # If the site's MTA cannot send the alerts, they need a relay at once.
         if is_brief and not self._validate_email():
             return WatchSettings()
+        return self._ask_relay()
+
+    def _ask_relay(self) -> WatchSettings:
+        """Ask for the relay and its login. Without a relay, there are no settings."""
         settings = WatchSettings(alert_to=self._email)
         relayhost = alerts.relayhost(self._pair.active)
 
         def validate(relay: str) -> str:
-            return _empty_if_none(relay) \
-                and self._validate_alerts(replace(settings, alert_relay=relay))
+            return empty_if_none(relay) and self._validate_alerts(
+                replace(settings, alert_relay=relay)
+            )
 
-        settings.alert_relay = _empty_if_none(self._questions.ask(
-            "alert-relay", "mail server outside the cluster that relays the alerts, as HOST or "
-            f"HOST:PORT; or '{NONE}'", relayhost if relayhost and not validate(relayhost) else NONE,
-            validate))
+        settings.alert_relay = empty_if_none(
+            self._questions.ask(
+                "alert-relay",
+                "mail server outside the cluster that relays the alerts, as HOST or "
+                f"HOST:PORT; or '{NONE}'",
+                relayhost if relayhost and not validate(relayhost) else NONE,
+                validate,
+            )
+        )
         if not settings.alert_relay:
             return WatchSettings()
-        user = _empty_if_none(self._questions.ask("alert-user",
-                                                  f"user name at the relay; or '{NONE}'",
-                                                  NONE))
+        user = empty_if_none(
+            self._questions.ask("alert-user", f"user name at the relay; or '{NONE}'", NONE)
+        )
         if user:
             settings.alert_user = user
             settings.alert_password = self._questions.password(
-                "alert-password", f"password of {user} at the relay")
-        settings.alert_from = _empty_if_none(self._questions.ask(
-            "alert-from", f"sender address of the alerts, if the relay requires one; or '{NONE}'",
-            NONE, lambda text: _first_problem(replace(settings, alert_from=_empty_if_none(text)))))
+                "alert-password", f"password of {user} at the relay"
+            )
+        settings.alert_from = empty_if_none(
+            self._questions.ask(
+                "alert-from",
+                f"sender address of the alerts, if the relay requires one; or '{NONE}'",
+                NONE,
+                lambda text: _first_problem(replace(settings, alert_from=empty_if_none(text))),
+            )
+        )
         return settings
 
     def _ask_mailbox(self) -> None:
         if self._current.test_mailbox:
-            self._terminal.say(f"The test mailbox is {self._current.test_mailbox}, as set in "
-                               f"{FILE}.")
+            self._terminal.say(
+                f"The test mailbox is {self._current.test_mailbox}, as set in {FILE}."
+            )
             return
-        self._terminal.say("With a test mailbox, mailha sends a message through all filters every "
-                           "minute, logs in, and deletes the message. Use a dedicated account.")
-        while address := _empty_if_none(self._questions.ask(
-                "test-mailbox", f"address of the test mailbox; or '{NONE}'", NONE,
-                lambda text: _empty_if_none(text) and _validate_test_address(text))):
+        self._terminal.say(
+            "With a test mailbox, mailha sends a message through all filters every "
+            "minute, logs in, and deletes the message. Use a dedicated account."
+        )
+        while address := empty_if_none(
+            self._questions.ask(
+                "test-mailbox",
+                f"address of the test mailbox; or '{NONE}'",
+                NONE,
+                lambda text: empty_if_none(text) and _validate_test_address(text),
+            )
+        ):
             user = self._questions.ask_once("IMAP user name of the test mailbox", address)
             settings = WatchSettings(
-                test_mailbox=address, test_user="" if user == address else user,
-                test_password=self._questions.password("test-password", f"IMAP password of {user}"))
+                test_mailbox=address,
+                test_user="" if user == address else user,
+                test_password=self._questions.password("test-password", f"IMAP password of {user}"),
+            )
             problem = self._validate_mailbox(settings)
             if not problem:
-                self.answers.update(_settings_with_prefix(settings, TEST_PREFIX))
+                self.answers.update(settings_with_prefix(settings, TEST_PREFIX))
                 return
             self._terminal.line(f"  {problem}")
             self._questions.forget("test-mailbox")
@@ -179,114 +214,66 @@ class WatchQuestions:
     def _validate_alerts(self, settings: WatchSettings) -> str:
         if problem := _first_problem(settings) or _validate_storable(settings):
             return problem
-        if settings.alert_relay and alerts.is_cluster_host(self._pair,
-                                                           delivery.relay_host(settings)):
-            return f"the relay {settings.alert_relay} is part of this cluster, and would fail " \
+        if settings.alert_relay and alerts.is_cluster_host(
+            self._pair, delivery.relay_host(settings)
+        ):
+            return (
+                f"the relay {settings.alert_relay} is part of this cluster, and would fail "
                 "together with it; alert-relay must be a mail server outside the cluster"
+            )
         return ""
 
     def _validate_mailbox(self, settings: WatchSettings) -> str:
         """Return the problem with a test mailbox, "" if there is none. This logs in once."""
         if not settings.test_mailbox:
             return ""
-        return _validate_test_address(settings.test_mailbox) or _validate_storable(settings) \
+        return (
+            _validate_test_address(settings.test_mailbox)
+            or _validate_storable(settings)
             or self._pair.active.call(
-                watch_timer.try_login, address=self._pair.site.ip, password=settings.test_password,
-                user=settings.test_user or settings.test_mailbox)
+                watch_timer.try_login,
+                address=self._pair.site.ip,
+                password=settings.test_password,
+                user=settings.test_user or settings.test_mailbox,
+            )
+        )
 
 
-def warn_of_undeliverable_alerts(terminal: Terminal, questions: Questions, node: Node,
-                                 settings: WatchSettings) -> None:
+def warn_of_undeliverable_alerts(
+    terminal: Terminal, questions: Questions, node: Node, settings: WatchSettings
+) -> None:
     """Warn about alerts that would not arrive.
 
     settings: the settings with the answers applied.
     """
-    email = _email_in(questions.proposed(RECIPIENT))
+    email = email_in(questions.proposed(RECIPIENT))
     name = questions.name_in_file(RECIPIENT)
     if questions.is_unattended and email and settings.alert_webhook and not settings.alert_relay:
-        terminal.warn(f"the answer '{name}' is ignored once the webhook works, because email needs "
-                      "'alert-relay'")
+        terminal.warn(
+            f"the answer '{name}' is ignored once the webhook works, because email needs "
+            "'alert-relay'"
+        )
     if wants_no_alerts(questions.given("").get(RECIPIENT, "")) and settings.alert_to:
-        terminal.warn(f"the answer '{name}' is ignored: alerts go to {settings.alert_to}; "
-                      f"'alert-relay: {NONE}' turns them off")
+        terminal.warn(
+            f"the answer '{name}' is ignored: alerts go to {settings.alert_to}; "
+            f"'alert-relay: {NONE}' turns them off"
+        )
     for address in (settings.alert_to or email).replace(",", " ").split():
         if alerts.is_local_domain(node, address.rpartition("@")[2]):
-            terminal.warn(f"{address} is on this mail server, so an alert cannot arrive while the "
-                          "mail service is down; use an external address")
-
-
-def _settings_in_file(questions: Questions, current: WatchSettings, recipient: str
-                      ) -> dict[str, str]:
-    """Return the groups of settings that the answers file mentions.
-
-    recipient: the address for alerts, if neither the answers nor the settings specify one.
-
-    Raises errors.Failed.
-    """
-    written = questions.given("")
-    values = {name.replace("-", "_"): answer if name.endswith("password")
-              else _empty_if_none(answer)
-              for name, answer in written.items()
-              if answer and name in NAMES and name.startswith((ALERT_PREFIX, TEST_PREFIX))
-              and name != RECIPIENT}
-    destination = written.get(RECIPIENT, "")
-    if _is_url(destination) and values.setdefault("alert_webhook", destination) != destination:
-        raise errors.Failed(
-            f"'{questions.name_in_file(RECIPIENT)}' and 'alert-webhook' have different URLs",
-            remedy="remove one of them from the answers file")
-    # A stored password must never be sent to a different server, or for a different user. So if a
-    # setting changes, clear the settings that depend on it, unless the answers file provides them.
-    for name, dependents in (("alert_relay", ("alert_to", "alert_user", "alert_from")),
-                             ("alert_user", ("alert_password",)),
-                             ("test_mailbox", ("test_user", "test_password"))):
-        if values.get(name, getattr(current, name)) != getattr(current, name):
-            values = {**dict.fromkeys(dependents, ""), **values}
-    if values.get("alert_relay", current.alert_relay) and (
-            _email_in(destination) or "alert_to" in values):
-        is_new = _email_in(destination) not in ("", *current.alert_to.replace(",", " ").split())
-        values["alert_to"] = destination if is_new \
-            else current.alert_to or ("" if destination else recipient)
-    settings = replace(current, **values)
-    answers = {name: value for group in (ALERT_PREFIX, TEST_PREFIX)
-               if any(name.startswith(group) for name in values)
-               for name, value in _settings_with_prefix(settings, group).items()}
-    for name, required_name in (("alert_relay", "alert_to"), ("alert_user", "alert_relay"),
-                                ("alert_user", "alert_password"), ("alert_password", "alert_user"),
-                                ("alert_from", "alert_relay"), ("test_user", "test_mailbox"),
-                                ("test_mailbox", "test_password"),
-                                ("test_password", "test_mailbox")):
-        if answers.get(name) and not answers[required_name]:
-            missing = required_name.replace("_", "-")
-            raise errors.Failed(f"the answer '{name.replace('_', '-')}' needs '{missing}'",
-                                remedy=f"write '{missing}: ...' in the answers file")
-    return answers
-
-
-def _settings_with_prefix(settings: WatchSettings, group: str) -> dict[str, str]:
-    return {name: value for name, value in asdict(settings).items() if name.startswith(group)}
-
-
-def _empty_if_none(answer: str) -> str:
-    return "" if answer.lower() == NONE else answer
-
-
-def _is_url(answer: str) -> bool:
-    return "://" in answer
-
-
-def wants_no_alerts(answer: str) -> bool:
-    """Return True if the answer for RECIPIENT asks for no alerts."""
-    # Releases up to 0.2 used "nobody" (NO_RECIPIENT) instead of "none".
-    return answer.lower() == NONE or answer == alerts.NO_RECIPIENT
-
-
-def _email_in(answer: str) -> str:
-    """Return the email address in the answer for RECIPIENT, "" if it has none."""
-    return "" if wants_no_alerts(answer) or _is_url(answer) else answer
+            terminal.warn(
+                f"{address} is on this mail server, so an alert cannot arrive while the "
+                "mail service is down; use an external address"
+            )
 
 
 def _first_problem(settings: WatchSettings) -> str:
     return next((str(error).removeprefix(f"{FILE}: ") for error in delivery.problems(settings)), "")
+
+
+def _validate_destination(text: str) -> str:
+    if is_url(text):
+        return _first_problem(WatchSettings(alert_webhook=text))
+    return "" if wants_no_alerts(text) or not text else alerts.address_error(text)
 
 
 def _validate_storable(settings: WatchSettings) -> str:
@@ -294,22 +281,26 @@ def _validate_storable(settings: WatchSettings) -> str:
     with contextlib.suppress(errors.Failed):
         if parse(os.fsencode(settings.to_text()))[0] == settings:
             return ""
-    return f"{FILE} cannot store a password that is not UTF-8 or begins or ends with a space, " \
+    return (
+        f"{FILE} cannot store a password that is not UTF-8 or begins or ends with a space, "
         "or a name that contains quotes or ' #'"
+    )
 
 
 def _validate_test_address(text: str) -> str:
     name, _, domain = text.partition("@")
-    return "" if name and domain and text.isascii() and not set(text) & set(' <>,"') else \
-        "the test mailbox needs an email address, such as probe@example.com"
+    if name and domain and text.isascii() and not set(text) & set(' <>,"'):
+        return ""
+    return "the test mailbox needs an email address, such as probe@example.com"
 
 
 # At the end of a setup, and in a running pair
 
+
 def settings_with_answers(questions: Questions, node: Node, recipient: str) -> WatchSettings:
     """Return the settings of a node with the answers file applied. Raises errors.Failed."""
     current = watch_timer.read([node])
-    return replace(current, **_settings_in_file(questions, current, recipient))
+    return replace(current, **settings_in_file(questions, current, recipient))
 
 
 def _missing(settings: WatchSettings) -> list[str]:
@@ -328,8 +319,9 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
     return [("Alerts:", f"run 'mailha setup' again to {offers}.")] if offers else []
 
 
-def needs_update(terminal: Terminal, questions: Questions, node: Node,
-                 can_log_in: Callable[[], bool]) -> bool:
+def needs_update(
+    terminal: Terminal, questions: Questions, node: Node, can_log_in: Callable[[], bool]
+) -> bool:
     """Return True if update() has work to do in a running pair.
 
     Setup calls this if it has no other reason to log in to the other node. At a terminal, the
@@ -343,7 +335,7 @@ def needs_update(terminal: Terminal, questions: Questions, node: Node,
     current, has_timer = watch_timer.read([node]), watch_timer.StartTimer(node).done()
     has_both_alerts = current.has_alerts and bool(site.recipient)
     if questions.is_unattended:
-        answers = _settings_in_file(questions, current, site.recipient)
+        answers = settings_in_file(questions, current, site.recipient)
         is_due = bool(answers) or has_both_alerts or not has_timer
         if replace(current, **answers) != current or is_due and site.active and can_log_in():
             return True
@@ -352,43 +344,53 @@ def needs_update(terminal: Terminal, questions: Questions, node: Node,
         if has_both_alerts:
             offers.append("replace Pacemaker's alerts")
         offers += _missing(current)
-        try:
-            if offers and questions.ask_once(
-                    f"setup can {', and '.join(offers)}. Do that now (yes or no)", NO[0],
-                    validate_yes_no).lower() in YES:
-                return True
-        except EndOfInput:
-            terminal.line("")
+        if offers and _accepts(terminal, questions, offers):
+            return True
     if site.recipient and not current.has_alerts:
         terminal.say(NO_RELAY_NOTE)
     if not has_timer:
-        terminal.say("Mail flow is not being checked yet. Run on both nodes: "
-                     f"systemctl enable --now {TIMER}")
+        terminal.say(
+            f"Mail flow is not being checked yet. Run on both nodes: systemctl enable --now {TIMER}"
+        )
     return False
+
+
+def _accepts(terminal: Terminal, questions: Questions, offers: list[str]) -> bool:
+    """Return True if the administrator wants these things done now. No input means no."""
+    question = f"setup can {', and '.join(offers)}. Do that now (yes or no)"
+    try:
+        return questions.ask_once(question, NO[0], validate_yes_no).lower() in YES
+    except EndOfInput:
+        terminal.line("")
+        return False
 
 
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
     """Enable mailha-watch.timer and write its settings in a running pair. Raises errors.Failed."""
     dialog = WatchQuestions(terminal, questions, pair)
     dialog.ask()
-    old_alert_settings = [_settings_with_prefix(watch_timer.read([node]), ALERT_PREFIX)
-                          for node in pair.nodes]
+    old_alert_settings = [
+        settings_with_prefix(watch_timer.read([node]), ALERT_PREFIX) for node in pair.nodes
+    ]
     settings = dialog.settings
     steps = [*watch_timer.settings_steps(pair, dialog.answers), *watch_timer.timer_steps(pair)]
-    # With an answers file, running_pair.compare_answers() has already printed the warnings and set
+    # With an answers file, comparison.compare_answers() has already printed the warnings and set
     # the recipient.
     if not questions.is_unattended:
         warn_of_undeliverable_alerts(terminal, questions, pair.active, settings)
         if dialog.recipient and not settings.has_alerts:
             steps.append(alerts.SetRecipient(pair.active, pair.site, dialog.recipient))
-    if dry_run or questions.is_unattended \
-            and not questions.agree("load", "apply the pending steps"):
+    if (
+        dry_run
+        or questions.is_unattended
+        and not questions.agree("load", "apply the pending steps")
+    ):
         runner.show(steps, terminal.line)
         return
     runner.run(steps, terminal.line)
-    if settings.has_alerts and (
-            pair.site.recipient
-            or old_alert_settings != [_settings_with_prefix(settings, ALERT_PREFIX)] * 2):
+    new_alert_settings = settings_with_prefix(settings, ALERT_PREFIX)
+    has_changed = any(old != new_alert_settings for old in old_alert_settings)
+    if settings.has_alerts and (pair.site.recipient or has_changed):
         test_alerts(terminal, pair)
     elif not settings.has_alerts and (dialog.recipient or pair.site.recipient):
         terminal.say(NO_RELAY_NOTE)
@@ -399,8 +401,9 @@ def apply_answers(terminal: Terminal, questions: Questions, pair: Pair) -> None:
 
     Raises errors.Failed.
     """
-    if settings_with_answers(questions, pair.active,
-                             pair.site.recipient) != watch_timer.read([pair.active]):
+    if settings_with_answers(questions, pair.active, pair.site.recipient) != watch_timer.read(
+        [pair.active]
+    ):
         dialog = WatchQuestions(terminal, questions, pair)
         dialog.ask()
         runner.run(watch_timer.settings_steps(pair, dialog.answers), terminal.line)
@@ -423,7 +426,10 @@ def test_alerts(terminal: Terminal, pair: Pair) -> None:
     if not any(failures.values()):
         runner.run([alerts.RemoveEventAlert(pair.active)], terminal.line)
         return
-    terminal.say(f"The settings are in {FILE} on both nodes. Correct them, and run "
-                 "'mailha alert test'."
-                 + (f" Pacemaker keeps sending its alerts to {pair.site.recipient} until this test "
-                    "passes in 'mailha setup'." if pair.site.recipient else ""))
+    text = f"The settings are in {FILE} on both nodes. Correct them, and run 'mailha alert test'."
+    if pair.site.recipient:
+        text += (
+            f" Pacemaker keeps sending its alerts to {pair.site.recipient} until this test "
+            "passes in 'mailha setup'."
+        )
+    terminal.say(text)

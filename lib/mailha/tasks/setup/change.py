@@ -80,6 +80,21 @@ def bmcs(site: Site) -> dict[str, FencingDevice]:
     }
 
 
+def password_scripts(site: Site) -> set[str]:
+    """Return those of setup's password scripts that a fencing device uses."""
+    used = set()
+    for node_devices in site.fencing.values():
+        for device in node_devices:
+            used.add(device.parameters.get("password_script", ""))
+    return used & {BMC_PASSWORD, PASSWORD}
+
+
+def stored_password(node: Node, script: str) -> str:
+    """Return what a password script prints. A missing or broken one has no password."""
+    result = node.attempt([script])
+    return result.stdout.strip() if result.code == 0 else ""
+
+
 def plan(
     pair: Pair,
     change: PairChange,
@@ -93,8 +108,9 @@ def plan(
         raises errors.Failed unless the administrator confirms the address.
     """
     # Only check that corosync.conf can take the new timeout. The result is not written yet.
-    for node in pair.nodes if change.node_timeout else ():
-        node_timeout.with_timeout(node.run(f"cat {corosync.FILE}"), change.node_timeout)
+    if change.node_timeout:
+        for node in pair.nodes:
+            node_timeout.with_timeout(node.run(["cat", corosync.FILE]), change.node_timeout)
     for script, password in passwords.items():
         for node in pair.nodes:
             devices.write_password(node, script + NEW_PASSWORD_SUFFIX, password)
@@ -120,11 +136,8 @@ def _old_addresses(pair: Pair, change: PairChange) -> list[str]:
             addresses.require_unbound(pair, current)
             old.add(current)
     for node in pair.nodes:
-        old.update(
-            node.call(
-                addresses.leftovers, floating=floating, is_active=node is pair.active
-            ).values()
-        )
+        leftovers = node.call(addresses.leftovers, floating=floating, is_active=node is pair.active)
+        old.update(leftovers.values())
     return sorted(old - {change.address or site.ip, change.address6 or site.ip6})
 
 
@@ -133,102 +146,101 @@ def _fencing_parameters(
 ) -> dict[str, dict[str, str]]:
     """Query each node's power state with the new values, and return the new device parameters."""
     current = bmcs(pair.site)
-    new_values = {
-        name: {
-            parameter: value
-            for parameter, value in (("ip", change.bmcs.get(name, "")), ("username", change.user))
-            if value not in ("", device.parameters.get(parameter))
-        }
-        for name, device in current.items()
-    }
-    new_devices = {
-        name: fencing_changes.with_password(
-            replace(device, parameters={**device.parameters, **new_values[name]}), change.passwords
+    new_values, new_devices = {}, {}
+    for name, device in current.items():
+        values = _differences(device, ip=change.bmcs.get(name, ""), username=change.user)
+        new_device = fencing_changes.with_password(
+            replace(device, parameters={**device.parameters, **values}), change.passwords
         )
-        for name, device in current.items()
-    }
-    for name, device in new_devices.items():
-        if new_values[name] or BMC_PASSWORD in change.passwords:
-            new_values[name].update(
-                fencing_changes.read_power(
-                    fencing_changes.nodes_of(pair, device)[1],
-                    device,
-                    has_moved="ip" in new_values[name],
-                )
-            )
-    for name, device in new_devices.items():
-        other_device = next((new_devices[node] for node in new_devices if node != name), None)
-        # A BMC at a new address that presents its old TLS certificate is the same BMC, unless both
-        # BMCs use that certificate. It then needs no confirmation.
-        certificate = new_values[name].get(CERTIFICATE)
-        has_same_certificate = (
-            certificate == device.parameters.get(CERTIFICATE, "")
-            and other_device is not None
-            and certificate != other_device.parameters.get(CERTIFICATE)
-        )
-        if (
-            "ip" in new_values[name]
-            and not fencing_changes.is_proven(pair, device, other_device)
-            and not has_same_certificate
-        ):
-            confirm(name, new_values[name]["ip"])
-    for node_devices in pair.site.fencing.values() if PASSWORD in change.passwords else ():
-        for device in node_devices:
-            devices.require_on(
-                fencing_changes.nodes_of(pair, device)[1],
-                fencing_changes.with_password(device, change.passwords),
-            )
+        if values or BMC_PASSWORD in change.passwords:
+            _, peer = fencing_changes.nodes_of(pair, new_device)
+            values.update(fencing_changes.read_power(peer, new_device, has_moved="ip" in values))
+        new_values[name], new_devices[name] = values, new_device
+    for name, values in new_values.items():
+        if "ip" in values and not _is_bmc_of(pair, name, new_devices, values.get(CERTIFICATE)):
+            confirm(name, values["ip"])
+    if PASSWORD in change.passwords:
+        _try_new_password(pair, change)
     return {
-        fencing_changes.resource_of(pair.active, current[name]): changed
-        for name, changed in new_values.items()
-        if changed
+        fencing_changes.resource_of(pair.active, current[name]): values
+        for name, values in new_values.items()
+        if values
     }
+
+
+def _differences(device: FencingDevice, **values: str) -> dict[str, str]:
+    """Return the values that are set, and differ from the parameters of a device."""
+    return {
+        name: value
+        for name, value in values.items()
+        if value not in ("", device.parameters.get(name))
+    }
+
+
+def _is_bmc_of(
+    pair: Pair, name: str, new_devices: Mapping[str, FencingDevice], certificate: str | None
+) -> bool:
+    """Return True if the BMC at a new address is known to belong to the node with this name.
+
+    certificate: the TLS certificate that the BMC presents there.
+    """
+    device = new_devices[name]
+    other_device = next((new_devices[node] for node in new_devices if node != name), None)
+    if fencing_changes.is_proven(pair, device, other_device):
+        return True
+    # A BMC that presents its old certificate is the same BMC, unless both use that certificate.
+    return (
+        certificate == device.parameters.get(CERTIFICATE, "")
+        and other_device is not None
+        and certificate != other_device.parameters.get(CERTIFICATE)
+    )
+
+
+def _try_new_password(pair: Pair, change: PairChange) -> None:
+    """Raise errors.Failed unless each device accepts the new password."""
+    for node_devices in pair.site.fencing.values():
+        for device in node_devices:
+            _, peer = fencing_changes.nodes_of(pair, device)
+            devices.require_on(peer, fencing_changes.with_password(device, change.passwords))
 
 
 def discard_unused_passwords(machine: Machine, pair: Pair) -> None:
     """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
     unfinished = read(machine) or PairChange()
+    unused = [script for script in (BMC_PASSWORD, PASSWORD) if script not in unfinished.passwords]
     for node in pair.nodes:
-        node.run(
-            "rm -f "
-            + " ".join(
-                script + NEW_PASSWORD_SUFFIX
-                for script in (BMC_PASSWORD, PASSWORD)
-                if script not in unfinished.passwords
-            )
-        )
+        node.remove(*(script + NEW_PASSWORD_SUFFIX for script in unused))
 
 
 def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:
     """Return the steps of a change that plan() has verified."""
-    result: list[Step] = [
-        fencing_changes.SetPassword(node, script)
-        for script in change.passwords
-        for node in pair.nodes
-    ]
+    result: list[Step] = []
+    for script in change.passwords:
+        result += [fencing_changes.SetPassword(node, script) for node in pair.nodes]
     if change.parameters:
-        result.append(
-            cluster.ChangeResources(
-                pair.active,
-                "change "
-                + "; ".join(
-                    f"{name}: " + " ".join(f"{key}={value}" for key, value in values.items())
-                    for name, values in change.parameters.items()
-                ),
-                change.parameters,
-            )
-        )
+        title = f"change {_describe(change.parameters)}"
+        result.append(cluster.ChangeResources(pair.active, title, change.parameters))
     if change.passwords or change.bmcs or change.user:
         result.append(fencing_changes.RetryDevices(pair.active))
     if change.node_timeout:
         result.append(node_timeout.SetNodeTimeout(pair.nodes, change.node_timeout))
     if change.address or change.address6 or change.old:
         result += _address_steps(pair, change)
-    for step in watchdog.steps(machine, pair, change.watchdog) if change.watchdog else ():
-        if isinstance(step, VerifyWatchdog) and not step.node.address:
-            result.append(HandOverChange(machine, pair, step, change))
-        result.append(step)
+    if change.watchdog:
+        for step in watchdog.steps(machine, pair, change.watchdog):
+            if isinstance(step, VerifyWatchdog) and not step.node.address:
+                result.append(HandOverChange(machine, pair, step, change))
+            result.append(step)
     return result
+
+
+def _describe(parameters: Mapping[str, Mapping[str, str]]) -> str:
+    """Return the parameters of resources, as in "a: ip=192.0.2.1; b: ip=192.0.2.2"."""
+    parts = []
+    for resource, values in parameters.items():
+        settings = " ".join(f"{name}={value}" for name, value in values.items())
+        parts.append(f"{resource}: {settings}")
+    return "; ".join(parts)
 
 
 def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
@@ -240,15 +252,16 @@ def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
     ip, ip6 = change.address or site.ip, change.address6 or site.ip6
     active, standby = (addresses.WriteAddresses(node, ip, ip6, change.old) for node in pair.nodes)
     result: list[Step] = []
-    if change.address6:
-        result.append(
-            addresses.SetAddress(pair, site.address6, ip6)
-            if site.address6 and ip6 != site.ip6
-            else addresses.AddAddress6(pair, ip6)
-        )
+    if site.address6 and ip6 != site.ip6:
+        result.append(addresses.SetAddress(pair, site.address6, ip6))
+    elif change.address6:
+        result.append(addresses.AddAddress6(pair, ip6))
+    result.append(active)
     # Let config-sync copy the active node's files before the standby's are changed. In the other
     # order, it would treat the change on the standby as a conflict.
-    result += [active, *([configuration.PushConfiguration(pair)] if site.sync else []), standby]
+    if site.sync:
+        result.append(configuration.PushConfiguration(pair))
+    result.append(standby)
     if change.address:
         result.append(addresses.SetAddress(pair, site.address, ip))
     return [
@@ -303,9 +316,13 @@ class FinishChange(Step):
 
     def apply(self) -> None:
         """Remove the record, the new password files and the login."""
-        for node in (self._other, self.node) if self._change.watchdog else (self.node,):
-            node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
-        for node in (self._other, self.node):
-            node.run(f"rm -f {BMC_PASSWORD}{NEW_PASSWORD_SUFFIX} {PASSWORD}{NEW_PASSWORD_SUFFIX}")
+        both = [self._other, self.node]
+        # Only a change of the watchdog is handed over, and so recorded on the other node.
+        with_record = both if self._change.watchdog else [self.node]
+        for node in with_record:
+            node.remove(RECORD)
+            node.run(["sync", DIRECTORY])
+        for node in both:
+            node.remove(BMC_PASSWORD + NEW_PASSWORD_SUFFIX, PASSWORD + NEW_PASSWORD_SUFFIX)
         if self._change.is_last:
             remove_keys([self.node, self._other])

@@ -26,20 +26,27 @@ NONE = "none"
 BMC_CONFIRM_ANSWER = "bmc-confirm"
 """The answer that lists the BMC addresses that the administrator has confirmed."""
 
-CHANGE_HINT = "'mailha setup --change' changes the floating address, adds an IPv6 address, gives " \
-    "the BMCs a new address, user or password, switches the watchdog on or off, or changes the " \
+CHANGE_HINT = (
+    "'mailha setup --change' changes the floating address, adds an IPv6 address, gives "
+    "the BMCs a new address, user or password, switches the watchdog on or off, or changes the "
     "node timeout. 'mailha setup --undo' goes back to one machine."
+)
 
-SUBJECTS = {"address": "the floating address", "address6": "an additional IPv6 address",
-            "bmc": "the address, user or password of the BMCs",
-            "watchdog": "the watchdog, which allows a failover when a machine loses its power",
-            timeout_question.ANSWER: "the node timeout, which is part of the failover time"}
+SUBJECTS = {
+    "address": "the floating address",
+    "address6": "an additional IPv6 address",
+    "bmc": "the address, user or password of the BMCs",
+    "watchdog": "the watchdog, which allows a failover when a machine loses its power",
+    timeout_question.ANSWER: "the node timeout, which is part of the failover time",
+}
 
 PASSWORD_SCRIPTS = {"bmc-password": BMC_PASSWORD, "fence-password": PASSWORD}
 """The script that prints each password for the fence agent, by the name of the answer."""
 
-IPV6_LISTEN_HINT = "Postfix needs 'inet_protocols = all', Dovecot 'listen = *, ::', and Exim " \
+IPV6_LISTEN_HINT = (
+    "Postfix needs 'inet_protocols = all', Dovecot 'listen = *, ::', and Exim "
     "'::0' in its local interfaces"
+)
 
 
 def validate_address(text: str, version: int) -> str:
@@ -48,8 +55,9 @@ def validate_address(text: str, version: int) -> str:
         address = ipaddress.ip_address(text)
     except ValueError:
         address = None
-    return "" if address and address.version == version and "%" not in text \
-        else f"'{text}' is not an IPv{version} address; write it without a prefix length"
+    if address and address.version == version and "%" not in text:
+        return ""
+    return f"'{text}' is not an IPv{version} address; write it without a prefix length"
 
 
 class ChangeQuestions:
@@ -75,12 +83,15 @@ class ChangeQuestions:
 
         Raises errors.Failed.
         """
-        answers = self._ask_at_terminal(site, node) if ask and not self._questions.is_unattended \
-            else self._questions.given("")
+        if ask and not self._questions.is_unattended:
+            answers = self._ask_at_terminal(site, node)
+        else:
+            answers = self._questions.given("")
         unfinished, bmcs = self._change, change.bmcs(site)
         if self._questions.is_unattended:
-            self._asks_watchdog = bool(unfinished.watchdog) \
-                or watchdog_questions.asks_for_change(answers, site, node)
+            self._asks_watchdog = bool(unfinished.watchdog) or watchdog_questions.asks_for_change(
+                answers, site, node
+            )
 
         def new_value(name: str, current: str, unfinished_value: str) -> str:
             """Return the value that a setting must get, or "" to leave it alone."""
@@ -93,56 +104,79 @@ class ChangeQuestions:
             # value must then be applied, to revert that change.
             return answer if answer != current or unfinished_value else ""
 
+        bmc_addresses = {}
+        for name, device in bmcs.items():
+            current = device.parameters.get("ip", "")
+            if address := new_value(f"bmc.{name}", current, unfinished.bmcs.get(name, "")):
+                bmc_addresses[name] = address
         users = {device.parameters.get("username", "") for device in bmcs.values()}
         self._change = replace(
-            unfinished, address=new_value("address", site.ip, unfinished.address),
+            unfinished,
+            address=new_value("address", site.ip, unfinished.address),
             address6=new_value("address6", site.ip6, unfinished.address6),
             user=new_value("bmc-user", " ".join(users), unfinished.user) if bmcs else "",
-            bmcs={name: address for name, device in bmcs.items() for address in [new_value(
-                f"bmc.{name}", device.parameters.get("ip", ""), unfinished.bmcs.get(name, ""))]
-                if address})
+            bmcs=bmc_addresses,
+        )
         seconds = int(answers.get(timeout_question.ANSWER) or 0)
         if seconds and (unfinished.node_timeout or not node_timeout.is_set(node, seconds)):
             self._change.node_timeout = seconds
-        used_scripts = {device.parameters.get("password_script")
-                        for devices in site.fencing.values()
-                        for device in devices}
-        self._passwords = {
-            program: answers[name] for name, program in PASSWORD_SCRIPTS.items()
-            if answers.get(name) and program in used_scripts
-            and (program in unfinished.passwords or node.query(program) != answers[name].strip())}
+        self._passwords = self._new_passwords(answers, site, node)
+
+    def _new_passwords(self, answers: dict[str, str], site: Site, node: Node) -> dict[str, str]:
+        """Return the answered passwords that must be stored, by their script."""
+        passwords = {}
+        for name, script in PASSWORD_SCRIPTS.items():
+            if not answers.get(name) or script not in change.password_scripts(site):
+                continue
+            is_unfinished = script in self._change.passwords
+            if is_unfinished or change.stored_password(node, script) != answers[name].strip():
+                passwords[script] = answers[name]
+        return passwords
 
     def _ask_at_terminal(self, site: Site, node: Node) -> dict[str, str]:
         """Ask at the terminal. Return the answers, keyed by their names in an answers file."""
         bmcs = change.bmcs(site)
         subjects = [name for name in SUBJECTS if bmcs or name != "bmc"]
-        self._terminal.items([(f"  {number}", SUBJECTS[name])
-                              for number, name in enumerate(subjects, 1)])
-        chosen = self._questions.ask_once(
-            "what do you want to change", "", lambda text: "" if set(text.split()) <= set(subjects)
-            else "answer with one or more of the numbers", subjects).split()
+        self._terminal.items(
+            [(f"  {number}", SUBJECTS[name]) for number, name in enumerate(subjects, 1)]
+        )
+
+        def validate(text: str) -> str:
+            if set(text.split()) <= set(subjects):
+                return ""
+            return "answer with one or more of the numbers"
+
+        question = "what do you want to change"
+        chosen = self._questions.ask_once(question, "", validate, subjects).split()
         answers = {}
         self._asks_watchdog = "watchdog" in chosen
         if "address" in chosen:
             answers["address"] = self._questions.ask_once(
-                "the floating address", site.ip, lambda text: validate_address(text, 4))
+                "the floating address", site.ip, lambda text: validate_address(text, 4)
+            )
         if "address6" in chosen:
             answers["address6"] = self._questions.ask_once(
-                "the floating IPv6 address", site.ip6, lambda text: validate_address(text, 6))
+                "the floating IPv6 address", site.ip6, lambda text: validate_address(text, 6)
+            )
         if "bmc" in chosen:
             for name, device in sorted(bmcs.items()):
                 answers[f"bmc.{name}"] = self._questions.ask_once(
-                    f"address of the BMC of {name}", device.parameters.get("ip", ""))
+                    f"address of the BMC of {name}", device.parameters.get("ip", "")
+                )
             answers["bmc-user"] = self._questions.ask_once(
-                "user of the BMCs", device.parameters.get("username", ""))
+                "user of the BMCs", device.parameters.get("username", "")
+            )
             if self._questions.agree("", "has the password changed"):
                 answers["bmc-password"] = self._questions.password(
-                    "bmc-password", "password of that user")
+                    "bmc-password", "password of that user"
+                )
         if timeout_question.ANSWER in chosen:
             self._terminal.say(timeout_question.EXPLANATION)
             answers[timeout_question.ANSWER] = self._questions.ask_once(
-                timeout_question.QUESTION, str(node_timeout.configured(node)),
-                node_timeout.timeout_error)
+                timeout_question.QUESTION,
+                str(node_timeout.configured(node)),
+                node_timeout.timeout_error,
+            )
         return answers
 
     def apply(self, pair: Pair, *, dry_run: bool) -> bool:
@@ -169,8 +203,11 @@ class ChangeQuestions:
             authorize_peer(here, other)
             if planned.watchdog:
                 authorize_peer(other, here)
-            documents.write(self._machine, change.RECORD,
-                            replace(planned, is_last=not self._questions.is_unattended))
+            documents.write(
+                self._machine,
+                change.RECORD,
+                replace(planned, is_last=not self._questions.is_unattended),
+            )
         finally:
             change.discard_unused_passwords(self._machine, pair)
         unit.start(self._machine, ["setup"])
@@ -180,14 +217,19 @@ class ChangeQuestions:
 
     def _plan(self, pair: Pair) -> PairChange:
         try:
-            return change.plan(pair, replace(self._change, watchdog=self._choose_watchdog(pair)),
-                               self._passwords, self._confirm_bmc)
+            return change.plan(
+                pair,
+                replace(self._change, watchdog=self._choose_watchdog(pair)),
+                self._passwords,
+                self._confirm_bmc,
+            )
         except errors.Failed as error:
             for name, program in PASSWORD_SCRIPTS.items():
                 if program in self._passwords and (hint := self._questions.password_hint(name)):
                     self._terminal.warn(hint)
-            raise errors.Failed(f"nothing was changed: {error.reason}",
-                                remedy=error.remedy) from None
+            raise errors.Failed(
+                f"nothing was changed: {error.reason}", remedy=error.remedy
+            ) from None
 
     def _choose_watchdog(self, pair: Pair) -> WatchdogConfig | None:
         """Return the new watchdog of the pair, or None for no change. Raises errors.Failed."""
@@ -199,10 +241,15 @@ class ChangeQuestions:
             self._terminal.warn(f"the last attempt failed: {last_task.error}")
         nodes = sorted(pair.nodes, key=lambda node: bool(node.address))
         dialog = watchdog_questions.WatchdogQuestions(
-            self._machine, self._terminal, self._questions, nodes, pair.site, is_new=False)
+            self._machine, self._terminal, self._questions, nodes, pair.site, is_new=False
+        )
         planned = dialog.choose(unfinished, ask=self._asks_watchdog)
-        if not unfinished and planned.kind == NONE and not pair.site.watchdog \
-                and all(read_config(node).kind == NONE for node in nodes):
+        if (
+            not unfinished
+            and planned.kind == NONE
+            and not pair.site.watchdog
+            and all(read_config(node).kind == NONE for node in nodes)
+        ):
             self._terminal.say("The pair has no watchdog.")
             return None
         watchdog.require_possible(self._machine, pair, planned.kind)
@@ -213,34 +260,44 @@ class ChangeQuestions:
         self._terminal.warn(
             f"the BMC at {address} responds, but setup cannot verify that it belongs to {node}. If "
             "it belongs to a third machine, a failover will power off that machine, and the mail "
-            "service could run on both nodes")
+            "service could run on both nodes"
+        )
         if not self._questions.confirm_word(
-                BMC_CONFIRM_ANSWER,
-                f"if you have checked that it is the BMC of {node}, type its address "
-                "again", address):
+            BMC_CONFIRM_ANSWER,
+            f"if you have checked that it is the BMC of {node}, type its address again",
+            address,
+        ):
             raise errors.Failed(
                 f"cannot verify that the BMC at {address} belongs to {node}",
                 remedy=f"either install ipmitool on {node}, so that setup can read the BMC's "
-                       f"address, or confirm it ('{BMC_CONFIRM_ANSWER}: {address}' in the answers "
-                       "file)")
+                f"address, or confirm it ('{BMC_CONFIRM_ANSWER}: {address}' in the answers "
+                "file)",
+            )
 
     def _warn(self, pair: Pair, planned: PairChange) -> None:
         """Print what users will notice, and what setup cannot change."""
         if planned.address not in ("", pair.site.ip):
-            self._terminal.say(f"The floating address changes from {pair.site.ip} to "
-                               f"{planned.address}. The mail services restart, and clients can "
-                               "then reach them only at the new address.")
+            self._terminal.say(
+                f"The floating address changes from {pair.site.ip} to "
+                f"{planned.address}. The mail services restart, and clients can "
+                "then reach them only at the new address."
+            )
         if planned.watchdog and planned.watchdog.kind != NONE and not pair.site.watchdog:
-            self._terminal.say("Each node is reset once while it is the standby. Users are "
-                               "disconnected for one switchover. Before this node is reset, the "
-                               "other node takes over this task.")
+            self._terminal.say(
+                "Each node is reset once while it is the standby. Users are "
+                "disconnected for one switchover. Before this node is reset, the "
+                "other node takes over this task."
+            )
         ip, ip6 = planned.address or pair.site.ip, planned.address6 or pair.site.ip6
-        managed = {path for node in pair.nodes
-                   for path in addresses.WriteAddresses(node, ip, ip6, planned.old).files()}
-        if unmanaged := [path for path in addresses.files_with_address(pair, planned.old)
-                         if path not in managed]:
-            self._terminal.warn(f"setup does not change {' '.join(planned.old)} in "
-                                f"{', '.join(unmanaged)}; change it by hand")
+        managed: set[str] = set()
+        for node in pair.nodes:
+            managed.update(addresses.WriteAddresses(node, ip, ip6, planned.old).files())
+        files = addresses.files_with_address(pair, planned.old)
+        if unmanaged := [path for path in files if path not in managed]:
+            self._terminal.warn(
+                f"setup does not change {' '.join(planned.old)} in "
+                f"{', '.join(unmanaged)}; change it by hand"
+            )
 
     def _show_next_steps(self, pair: Pair, planned: PairChange, ports: list[int]) -> None:
         """Print the remaining manual work.
@@ -248,11 +305,14 @@ class ChangeQuestions:
         ports: the ports that have no IPv6 listener.
         """
         for address in filter(None, (planned.address, planned.address6)):
-            self._terminal.say(f"DNS: point the names of the mail server to {address}. Outgoing "
-                               "mail also uses this address, so its PTR record and your SPF record "
-                               "must match.")
+            self._terminal.say(
+                f"DNS: point the names of the mail server to {address}. Outgoing "
+                "mail also uses this address, so its PTR record and your SPF record "
+                "must match."
+            )
         if ports:
             self._terminal.warn(
                 f"nothing is listening for IPv6 on port {', '.join(map(str, ports))}, so do not "
                 f"publish {planned.address6} yet. {IPV6_LISTEN_HINT}. Change that on "
-                f"{pair.active.name}, and restart the service")
+                f"{pair.active.name}, and restart the service"
+            )

@@ -29,12 +29,7 @@ def steps(extension: Extension) -> list[Step]:
     pair, site_survey = extension.pair, extension.survey
     site, active, new_contents = pair.site, pair.active, pair.site.contents
     is_old_pacemaker = cluster.is_old_pacemaker(active)
-    new_programs = [
-        row
-        for row in programs.rows_for_site(new_contents)
-        if row is not programs.POSTFIX
-        and (extension.converts or row not in programs.rows_for_site(extension.before))
-    ]
+    new_programs = _new_programs(extension)
     is_database_new = site.database is not None and not cluster.has_element(
         active, site.database.name
     )
@@ -76,14 +71,20 @@ def steps(extension: Extension) -> list[Step]:
             cluster.ApplyPatch(active, "add the MariaDB resource", database_patch),
             cluster.GuardProducts(pair.standby, [MARIADB.resource]),
         ]
-    return [
-        *result,
-        *(configuration.RelayLocalMail(node, pair, new_programs) for node in pair.nodes),
-        *(configuration.SetRelayOrigin(node, active) for node in pair.nodes),
-        adoption.SyncWholeSite(pair),
-        configuration.PushConfiguration(pair),
-        *([adoption.SwitchoverTest(pair)] if extension.converts else []),
-    ]
+    result += [configuration.RelayLocalMail(node, pair, new_programs) for node in pair.nodes]
+    result += [configuration.SetRelayOrigin(node, active) for node in pair.nodes]
+    result += [adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair)]
+    if extension.converts:
+        result.append(adoption.SwitchoverTest(pair))
+    return result
+
+
+def _new_programs(extension: Extension) -> list[programs.Program]:
+    """Return the programs whose settings must be adjusted. Postfix has a step of its own."""
+    known = [programs.POSTFIX]
+    if not extension.converts:
+        known += programs.rows_for_site(extension.before)
+    return [row for row in programs.rows_for_site(extension.pair.site.contents) if row not in known]
 
 
 def _adoptions(extension: Extension) -> list[Adoption]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from typing import Iterable, NamedTuple, Sequence
 
 from mailha.common import errors
@@ -73,34 +72,32 @@ def show(
     ]
     files = [path for path in contents.files if path not in before.files]
     both = [name for name in inventory.both if name not in before.both]
+    if not units and not files and not both and not inventory.directories:
+        return False
+    directories, copied = inventory.directories, _summarize_files(files)
+    if not before.units:
+        directories = [path for path in directories if path not in inventory.minor]
+        copied.insert(0, "/etc /usr/local")
     rows = [
         ("Services", _format_units(unit for unit in units if unit.part != JOBS)),
         ("Jobs", _format_units(unit for unit in units if unit.part == JOBS)),
-        (
-            "Data",
-            _format_directories(
-                [
-                    path
-                    for path in inventory.directories
-                    if before.units or path not in inventory.minor
-                ]
-            ),
-        ),
+        ("Data", _format_directories(directories)),
         ("Other disks", " ".join(inventory.volumes)),
-        (
-            "Files",
-            " ".join([*([] if before.units else ["/etc /usr/local"]), *_summarize_files(files)]),
-        ),
+        ("Files", " ".join(copied)),
         ("On both nodes", " ".join(name.removesuffix(".service") for name in both)),
     ]
-    if not units and not files and not both and not inventory.directories:
-        return False
     terminal.say(
         f"The following on {node.name} is not part of the operating system, so it moves "
         "with the mail. Services and jobs run on the active node only, data move to the "
         "mail disk, and files are copied to the standby:"
     )
     terminal.items([(f"  {heading}", text) for heading, text in rows if text])
+    _show_staying(terminal, node, inventory)
+    return True
+
+
+def _show_staying(terminal: Terminal, node: Node, inventory: Inventory) -> None:
+    """Show what does not move, and warn if the site needs it."""
     staying = [
         unit.name.removesuffix(".service")
         for unit in inventory.staying
@@ -130,7 +127,6 @@ def show(
             f"no systemd unit starts the program that listens on "
             f"{errors.join_names(inventory.strays)}, so it will not run after a failover"
         )
-    return True
 
 
 def show_stopped(terminal: Terminal, active: Node, surveys: dict[str, SiteSurvey]) -> None:
@@ -151,58 +147,53 @@ def show_stopped(terminal: Terminal, active: Node, surveys: dict[str, SiteSurvey
 
 def ask(questions: Questions, node: Node, inventory: Inventory, *, reuse: bool) -> MoveOverrides:
     """Ask for the exceptions, and return them. Raises errors.Failed."""
-    units = [*inventory.units, *inventory.staying]
-    names = {
-        name
-        for unit in units
-        for name in (unit.name, unit.name.removesuffix(".service"), unit.package)
-        if name
-    }
+    names: set[str] = set()
+    for unit in (*inventory.units, *inventory.staying):
+        names.update([unit.name, unit.name.removesuffix(".service"), unit.package])
+    names.discard("")
+
+    def exists(word: str) -> bool:
+        if word.startswith("/"):
+            return node.exists(word)
+        return word in names or word in inventory.packages
 
     def validate(text: str) -> str:
-        return next(
-            (
-                f"'{word}' was not found on {node.name}"
-                for word in _split(text.replace("+/", "/"))
-                if not (
-                    node.exists(word)
-                    if word.startswith("/")
-                    else word in names or word in inventory.packages
-                )
-            ),
-            "",
-        )
+        for word in _split(text.replace("+/", "/")):
+            if not exists(word):
+                return f"'{word}' was not found on {node.name}"
+        return ""
 
-    words = _split(
-        questions.ask(
-            MACHINE,
-            "services or paths that belong to the machine and must not move, such as a "
-            "monitoring agent or a backup disk (+PATH adds a directory that moves)",
-            NOTHING,
-            validate,
-            reuse=reuse,
-        )
+    question = (
+        "services or paths that belong to the machine and must not move, such as a "
+        "monitoring agent or a backup disk (+PATH adds a directory that moves)"
     )
-    stays, both = [word for word in words if not word.startswith("+/")], []
-    moves = [
-        *(word[1:].rstrip("/") for word in words if word not in stays),
-        *(word.rstrip("/") for word in _split(questions.given(MOVE).get("", ""))),
-    ]
+    stays, both, moves = [], [], []
+    for word in _split(questions.ask(MACHINE, question, NOTHING, validate, reuse=reuse)):
+        if word.startswith("+/"):
+            moves.append(word[1:].rstrip("/"))
+        else:
+            stays.append(word)
+    moves += [word.rstrip("/") for word in _split(questions.given(MOVE).get("", ""))]
     # The names in an answers file are case-insensitive, so look up the real spelling of each.
     spelling = {name.lower(): name for name in names}
     for name, answer in questions.as_written(SERVICE_PREFIX).items():
         word, _, directory = answer.partition(" ")
-        stays += [spelling.get(name.lower(), name)] if word == STAYS else []
-        both += [spelling[name.lower()]] if word == BOTH and name.lower() in spelling else []
+        if word == STAYS:
+            stays.append(spelling.get(name.lower(), name))
+        elif word == BOTH and name.lower() in spelling:
+            both.append(spelling[name.lower()])
         moves += directory.split()
     for path in moves:
-        quoted = shlex.quote(path)
-        if not may_move(path) or not node.test(f"[ -d {quoted} ] && [ ! -L {quoted} ]"):
+        if not may_move(path) or not _is_real_directory(node, path):
             raise errors.Failed(
                 f"{MOVE}: {path} is not a directory of a service on {node.name}",
                 remedy="correct the answer",
             )
     return MoveOverrides(stays, both, moves)
+
+
+def _is_real_directory(node: Node, path: str) -> bool:
+    return node.succeeds(["test", "-d", path]) and not node.succeeds(["test", "-L", path])
 
 
 def show_own_files(terminal: Terminal, paths: list[str]) -> None:
@@ -235,32 +226,30 @@ def confirm_limits(
 
     Raises FatalError unless the administrator accepts each limitation.
     """
-    limitations = {
-        "selinux": inventory.selinux
-        and (
+    limitations = {}
+    if inventory.selinux:
+        limitations["selinux"] = (
             f"SELinux is enforcing on {node.name}. mailha is not tested with it, and sets no "
             "labels on the mail disk"
-        ),
-        "containers": inventory.containers
-        and (
+        )
+    if inventory.containers:
+        limitations["containers"] = (
             f"containers are running on {node.name} ({errors.join_names(inventory.containers)}). "
             "They and their data do not move with the mail"
-        ),
-        "snaps": inventory.snap_data
-        and (
+        )
+    if inventory.snap_data:
+        limitations["snaps"] = (
             f"snaps have data in {errors.join_names(inventory.snap_data)} on {node.name}. Their "
             "services move with the mail, but these data do not"
-        ),
-    }
+        )
     for name, limitation in limitations.items():
-        if limitation:
-            terminal.warn(str(limitation))
-            if not questions.accept(name, "continue anyway"):
-                raise FatalError(
-                    f"{limitation}; nothing was changed",
-                    remedy=f"to continue anyway, answer yes, or write '{name}: yes' "
-                    "in the answers file",
-                )
+        terminal.warn(limitation)
+        if not questions.accept(name, "continue anyway"):
+            raise FatalError(
+                f"{limitation}; nothing was changed",
+                remedy=f"to continue anyway, answer yes, or write '{name}: yes' "
+                "in the answers file",
+            )
 
 
 def show_notes(terminal: Terminal, site: Site) -> None:
@@ -282,11 +271,12 @@ def _split(text: str) -> list[str]:
 
 def _format_units(units: Iterable[SiteUnit]) -> str:
     """Return units with their ports, as in "apache2(80,443) memcached(11211)"."""
-    return " ".join(
-        unit.name.removesuffix(".service")
-        + (f"({','.join(map(str, sorted(ports)))})" if (ports := ports_of(unit.listens)) else "")
-        for unit in sorted(units)
-    )
+    words = []
+    for unit in sorted(units):
+        name = unit.name.removesuffix(".service")
+        ports = ",".join(str(port) for port in sorted(ports_of(unit.listens)))
+        words.append(f"{name}({ports})" if ports else name)
+    return " ".join(words)
 
 
 def _summarize_files(paths: Sequence[str]) -> list[str]:
@@ -320,9 +310,10 @@ def _format_directories(paths: Sequence[str]) -> str:
     parents: dict[str, list[str]] = {}
     for path in paths:
         parents.setdefault(os.path.dirname(path), []).append(os.path.basename(path))
-    return " ".join(
-        f"{parent}/{{{', '.join(names)}}}"
-        if len(names) > 3 and parent != "/"
-        else " ".join(os.path.join(parent, name) for name in names)
-        for parent, names in parents.items()
-    )
+    words = []
+    for parent, names in parents.items():
+        if len(names) > 3 and parent != "/":
+            words.append(parent + "/{" + ", ".join(names) + "}")
+        else:
+            words += [os.path.join(parent, name) for name in names]
+    return " ".join(words)

@@ -16,9 +16,10 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
-from mailha.steps import corosync, data, progress, runner, standby, watch_timer
+from mailha.steps import corosync, data, progress, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing
+from mailha.steps.standby import standby_changes, standby_steps
 from mailha.steps.state import COMMITTED
 from mailha.steps.watchdog import VerifyWatchdog
 from mailha.steps.watchdog_config import WatchdogConfig
@@ -29,9 +30,9 @@ from mailha.tasks.setup import (
     move,
     network_questions,
     next_steps,
+    plan,
     watchdog,
 )
-from mailha.tasks.setup import plan as setup
 from mailha.tasks.setup.address_questions import ADDRESS6
 from mailha.tasks.setup.change_questions import ChangeQuestions
 from mailha.tasks.setup.consent import Consent
@@ -74,7 +75,7 @@ class NewPairSetup:
         """Run all phases up to the start of the migration."""
         links = self._check_machines(nodes)
         setup_id = public_key(self._machine).split()[1]
-        cluster_steps = setup.cluster_steps(nodes, links)
+        cluster_steps = plan.cluster_steps(nodes, links)
         # The first two steps configure Corosync, which happens only after the last question. If
         # they are done, an earlier run has therefore collected all answers.
         answers = SiteQuestions(
@@ -89,15 +90,15 @@ class NewPairSetup:
         pair = _ask(answers, nodes, dry_run=dry_run)
         cluster_steps.append(node_timeout.SetNodeTimeout(nodes, answers.node_timeout))
         with progress.reported(self._terminal.line, lambda: "comparing the users and packages"):
-            standby_changes = standby.standby_changes(pair, answers.inventory, answers.conflicts)
+            changes = standby_changes(pair, answers.inventory, answers.conflicts)
         preparation = [
             *watch_timer.settings_steps(pair, answers.watch_answers),
-            *standby.standby_steps(pair, answers.inventory, answers.conflicts),
+            *standby_steps(pair, answers.inventory, answers.conflicts),
             *cluster_steps,
         ]
-        fencing_tests = setup.fencing_steps(self._machine, pair.site, nodes)
-        disk_steps = setup.disk_steps(pair, nodes, setup_id, answers.disks.resource)
-        plan = move.MigrationPlan(
+        fencing_tests = plan.fencing_steps(self._machine, pair.site, nodes)
+        disk_steps = plan.disk_steps(pair, nodes, setup_id, answers.disks.resource)
+        migration = move.MigrationPlan(
             pair.site,
             *_migration_addresses(pair, nodes, links),
             setup_id,
@@ -105,14 +106,14 @@ class NewPairSetup:
             network_questions.may_close(self._questions),
         )
         if dry_run:
-            self._terminal.items(standby_changes)
+            self._terminal.items(changes)
             runner.show(
                 [
                     *preparation,
                     *fencing_tests,
                     *watchdog.new_pair_steps(self._machine, pair.site, nodes, answers.watchdog),
                     *disk_steps,
-                    *move.steps(pair, plan),
+                    *move.steps(pair, migration),
                 ],
                 self._terminal.line,
             )
@@ -120,17 +121,9 @@ class NewPairSetup:
                 "Nothing was changed. The next run offers these answers as defaults."
             )
             return
-        if standby_changes or not all(step.done() for step in cluster_steps[:2]):
-            networks = " and ".join(str(link.network) for link in links[: corosync.MAX_LINKS])
-            standby_changes.append(
-                (
-                    "  Cluster",
-                    f"Corosync uses {networks}. The node timeout is "
-                    f"{answers.node_timeout} s: a node that is silent for so long is fenced. 'mailha "
-                    "setup --change' changes it later.",
-                )
-            )
-        self._confirm_plan(pair, nodes, answers, standby_changes, fencing_tests)
+        if changes or not all(step.done() for step in cluster_steps[:2]):
+            changes.append(("  Cluster", _describe_cluster(links, answers.node_timeout)))
+        self._confirm_plan(pair, nodes, answers, changes, fencing_tests)
         runner.run(preparation, self._terminal.line)
         for step in fencing_tests:
             self._test_fencing(step, is_local=step.node is nodes[0])
@@ -146,7 +139,7 @@ class NewPairSetup:
             self._questions.forget(*answers.disk_answers)
             raise
         self.migrating = pair.active
-        move.begin(pair.active, plan, debug=debug)
+        move.begin(pair.active, migration, debug=debug)
 
     def _check_machines(self, nodes: Sequence[Node]) -> Sequence[CommonNetwork]:
         """Check that the machines can form a new cluster, and return their common networks."""
@@ -167,7 +160,7 @@ class NewPairSetup:
         pair: Pair,
         nodes: Sequence[Node],
         answers: SiteQuestions,
-        standby_changes: Sequence[tuple[str, str]],
+        changes: Sequence[tuple[str, str]],
         fencing_tests: Sequence[VerifyFencing],
     ) -> None:
         """Show all that is left to do, and ask once. Raises errors.Failed if it is declined."""
@@ -184,7 +177,7 @@ class NewPairSetup:
                 [step.place for step in fencing_tests],
             )
         )
-        if self._consent.is_given(subject) and not standby_changes:
+        if self._consent.is_given(subject) and not changes:
             self._terminal.say("Setup continues with the plan that you have confirmed.")
             return
         restarts = [
@@ -198,21 +191,21 @@ class NewPairSetup:
                 for node in reversed(nodes)
                 if not VerifyWatchdog(node, lambda _: None).done()
             ]
-        if standby_changes:
+        if changes:
             self._terminal.say(
                 f"The mail service keeps running on {active} while setup prepares {standby}:"
             )
-            self._terminal.items(standby_changes)
-        self._terminal.say("Then:" if standby_changes else "This is left to do:")
+            self._terminal.items(changes)
+        self._terminal.say("Then:" if changes else "This is left to do:")
         self._terminal.items(_describe_plan(pair, nodes[0], restarts, ip6))
         # If only the migration is left, _confirm_migration() asks the one question.
-        if standby_changes or restarts:
+        if changes or restarts:
             try:
                 self._consent.ask(f"carry out this plan, which formats {_disks(pair)}")
             except errors.Failed:
                 self._questions.forget(*answers.disk_answers)
                 raise
-        if standby_changes and not self._consent.covers(
+        if changes and not self._consent.covers(
             "cluster", f"prepare {standby}, and make {active} and {standby} a cluster"
         ):
             raise errors.Failed("the cluster was not created", remedy="run 'mailha setup' again")
@@ -260,24 +253,22 @@ class NewPairSetup:
             self._machine, self._terminal, self._questions, nodes, pair.site, is_new=True
         ).reach_witness(planned)
         for step in watchdog.new_pair_steps(self._machine, pair.site, nodes, planned):
-            name = step.node.name
-            remark = f" {SELF_RESTART_NOTE}" if step.node is nodes[0] else ""
-            if (
-                isinstance(step, VerifyWatchdog)
-                and not step.done()
-                and not self._may_reset(
-                    name,
-                    f"reset {name} now through its watchdog, to test the watchdog{remark}",
-                    is_local=step.node is nodes[0],
-                )
-            ):
-                raise errors.Failed(
-                    f"the watchdog of {name} cannot be used until it is tested",
-                    remedy=f"run 'mailha setup' again when {name} may be reset",
-                )
+            if isinstance(step, VerifyWatchdog) and not step.done():
+                self._confirm_watchdog_test(step.node.name, is_local=step.node is nodes[0])
             runner.run([step], self._terminal.line)
         if pair.site.watchdog:
             require_armed(nodes, with_witness=bool(planned.witness))
+
+    def _confirm_watchdog_test(self, name: str, *, is_local: bool) -> None:
+        """Raise errors.Failed unless the watchdog may reset a machine now."""
+        question = f"reset {name} now through its watchdog, to test the watchdog"
+        if is_local:
+            question += f" {SELF_RESTART_NOTE}"
+        if not self._may_reset(name, question, is_local=is_local):
+            raise errors.Failed(
+                f"the watchdog of {name} cannot be used until it is tested",
+                remedy=f"run 'mailha setup' again when {name} may be reset",
+            )
 
     def _confirm_migration(self, pair: Pair, here: Node, answers: SiteQuestions) -> None:
         """Show the resources, simulate their faults, and make sure that the disks may be erased."""
@@ -288,7 +279,7 @@ class NewPairSetup:
             + "."
         )
         with progress.reported(self._terminal.line, lambda: "simulating faults"):
-            say(setup.prove(self._machine, here, site))
+            say(plan.prove(self._machine, here, site))
         answers.disks.confirm()
         if not self._consent.covers(
             "load",
@@ -322,7 +313,7 @@ class NewPairSetup:
             ]
         )
         self._questions.forget(inventory_screen.MACHINE, ADDRESS6)
-        original.run(f"rm -f {COMMITTED}")
+        original.remove(COMMITTED)
         if ip6:
             # The plan has included this change, so it runs as if from an answers file.
             changes = ChangeQuestions(
@@ -339,6 +330,14 @@ def _disks(pair: Pair) -> str:
     """Return the names of the disks that setup formats."""
     backing = [f"{' '.join(disks)} on {node}" for node, disks in pair.site.backing.items()]
     return " and ".join(backing or [volume.device for volume in pair.site.volumes])
+
+
+def _describe_cluster(links: Sequence[CommonNetwork], seconds: int) -> str:
+    networks = " and ".join(str(link.network) for link in links[: corosync.MAX_LINKS])
+    return (
+        f"Corosync uses {networks}. The node timeout is {seconds} s: a node that is silent for so "
+        "long is fenced. 'mailha setup --change' changes it later."
+    )
 
 
 def _describe_plan(
@@ -366,15 +365,15 @@ def _describe_plan(
 
 def _ask(answers: SiteQuestions, nodes: Sequence[Node], *, dry_run: bool) -> Pair:
     """Ask the questions. In a dry run, remove the password scripts that they have created."""
-    new_files = {
-        node: [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)] for node in nodes
-    }
+    new_files = {}
+    for node in nodes:
+        new_files[node] = [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)]
     try:
         return answers.ask()
     finally:
         if dry_run:
             for node, paths in new_files.items():
-                node.run(f"rm -f {' '.join(paths)}")
+                node.remove(*paths)
 
 
 def _migration_addresses(

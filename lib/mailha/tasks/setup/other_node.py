@@ -20,7 +20,7 @@ from mailha.site import model
 from mailha.site.model import Pair
 from mailha.steps import corosync
 from mailha.sync import peers
-from mailha.tasks import joining
+from mailha.tasks import joining, preflight
 from mailha.tasks.setup import lock
 
 
@@ -73,13 +73,9 @@ class OtherNodeLogin:
             (peer.address for peer in peers.peers(self._machine)), ""
         )
         with access.temporary_key(self._machine, address):
-            return (
-                bool(address)
-                and not self._login_error(address)
-                and Node(self._machine, address, address)
-                .query("mailha --version")
-                .endswith(f" {mailha.__version__}")
-            )
+            if not address or self._login_error(address):
+                return False
+            return preflight.release_of(Node(self._machine, address, address)) == mailha.__version__
 
     def _log_in(self, address: str) -> Node:
         """Wait until root can log in at an address, and return that machine."""
@@ -114,7 +110,7 @@ class OtherNodeLogin:
     def _login_error(self, address: str) -> str:
         """Return why root cannot log in at an address, "" if it can."""
         try:
-            Node(self._machine, address, address).run(":")
+            Node(self._machine, address, address).run(["true"])
         except errors.Failed as error:
             return error.reason
         return ""

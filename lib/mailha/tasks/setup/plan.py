@@ -33,18 +33,16 @@ def fencing_steps(
 
     nodes: both machines, with this one first. This machine is restarted last.
     """
+    if not site.fencing:
+        return []
     by_name = {node.name: node for node in nodes}
-    return [
-        fencing.VerifyFencing(
-            machine,
-            node,
-            by_name,
-            site.fencing[node.name],
-            site.contents if node.name == site.active else None,
+    tests = []
+    for node in reversed(nodes):
+        contents = site.contents if node.name == site.active else None
+        tests.append(
+            fencing.VerifyFencing(machine, node, by_name, site.fencing[node.name], contents)
         )
-        for node in reversed(nodes)
-        if site.fencing
-    ]
+    return tests
 
 
 def disk_steps(
@@ -56,25 +54,15 @@ def disk_steps(
     drbd_definition: a function that returns the DRBD resource definition.
     """
     site, server = pair.site, survey.product(pair.site.contents.server)
-    mirroring = [
-        *(volumes.CreateMirror(node, pair, drbd_definition) for node in nodes),
-        volumes.StartMirror(pair),
-    ]
-    formatting = [
-        volumes.FormatDisk(
-            pair,
-            volume,
-            setup_id,
-            journal_data=not server or server.journals_data(volume.directories),
-        )
-        for volume in site.volumes
-    ]
-    return [
-        *map(corosync.DelayBoot, nodes),
-        configuration.PairNodes(*nodes),
-        *(mirroring if site.mirror else []),
-        *formatting,
-    ]
+    steps: list[Step] = [corosync.DelayBoot(node) for node in nodes]
+    steps.append(configuration.PairNodes(*nodes))
+    if site.mirror:
+        steps += [volumes.CreateMirror(node, pair, drbd_definition) for node in nodes]
+        steps.append(volumes.StartMirror(pair))
+    for volume in site.volumes:
+        journal_data = not server or server.journals_data(volume.directories)
+        steps.append(volumes.FormatDisk(pair, volume, setup_id, journal_data=journal_data))
+    return steps
 
 
 def prove(machine: Machine, here: Node, site: Site) -> str:

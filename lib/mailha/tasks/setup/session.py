@@ -38,6 +38,7 @@ from mailha.tasks.setup import (
     answers_file,
     change,
     change_questions,
+    comparison,
     dissolve,
     lock,
     move,
@@ -96,7 +97,7 @@ def unit_steps(machine: Machine, *, undo: bool) -> list[Step]:
     """Return the steps of the saved change or undo, for mailha-task.service to run."""
     address = Questions(machine, None).known("other") or peer_address(machine)
     here, other = local(machine), Node(machine, address, address)
-    other.name = other.run("hostname -s")
+    other.name = other.run(["hostname", "-s"])
     if undo and (undo_plan := dissolve.read(machine)):
         return dissolve.steps([here, other], undo_plan)
     planned = change.read(machine) or change.PairChange()
@@ -243,7 +244,7 @@ class Setup:
         other = self.login.ask()
         undo([self._here, other])
         remove_keys([self._here, other])
-        self._here.run(f"rm -r {DIRECTORY}")
+        self._here.run(["rm", "-r", DIRECTORY])
         self._say(
             f"{self._here.name} and {other.name} are as they were before the setup. A disk "
             "that setup has formatted keeps its contents, which may be a copy of the mail. "
@@ -271,7 +272,7 @@ class Setup:
         self._questions.require_known(
             answers_file.QUESTIONS, [name.partition(".")[0] for name in site.nodes]
         )
-        running_pair.compare_answers(
+        comparison.compare_answers(
             self._terminal, self._questions, self._here, dry_run=self._dry_run
         )
         self._changes.collect(site, self._here, ask=ask_changes)
@@ -321,7 +322,7 @@ class Setup:
             return True
         # NOT_COMPARED means that the check could not log in to the other node. That counts as work,
         # because setup enables this login.
-        return any(
-            finding.remedy == BY_SETUP or finding.kind is NOT_COMPARED
-            for finding in safety.run_checks(self._machine, [], login=True).findings
-        ) or running_pair.has_new_overrides(self._questions, site)
+        for finding in safety.run_checks(self._machine, [], login=True).findings:
+            if finding.remedy == BY_SETUP or finding.kind is NOT_COMPARED:
+                return True
+        return running_pair.has_new_overrides(self._questions, site)

@@ -128,42 +128,22 @@ class SiteQuestions:
             contents.group,
             site_survey,
         )
-        contents = survey.contents(
-            site_survey,
-            contents._replace(address=address.ip),
-            {
-                directory: volume.place + directory
-                for volume in volumes
-                for directory in volume.directories
-            },
-        )
+        sources = {}
+        for volume in volumes:
+            for directory in volume.directories:
+                sources[directory] = volume.place + directory
+        contents = survey.contents(site_survey, contents._replace(address=address.ip), sources)
         pair = Pair(
             self._build_site(active, site_survey, contents, address, volumes), active, standby
         )
-        inventory_screen.show_notes(self._terminal, pair.site)
-        inventory_screen.show_own_files(
-            self._terminal, configuration.exclude_node_specific_files(pair)
-        )
-        for sentence in (*configuration.describe_own_files(pair), *host_names.describe(pair)):
-            self._terminal.say(sentence)
-        preflight.require_no_fixed_address(pair, site_survey.inventory)
-        preflight.require_network_mounts(pair, site_survey.inventory, self._stays)
-        if POSTFIX.agent.name in site_survey.products:
-            postfix.require_movable_queue(pair)
-        for number, node in enumerate(self._nodes):
-            peer_address = self._links[0].cards[1 - number].interface.ip
-            rehearsal.require_lockout(node, self._nodes[1 - number], str(peer_address))
+        self._show_notes(pair)
+        self._require_movable(pair, site_survey)
         network_questions.ask(self._terminal, self._questions, pair, reuse=self._reuse)
         if not self._reuse:
             network_questions.warn_of_dns(
                 self._terminal, pair, address_questions.address6(self._questions)
             )
-        watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
-        watch.ask(is_brief=True)
-        alert_questions.warn_of_undeliverable_alerts(
-            self._terminal, self._questions, active, watch.settings
-        )
-        pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
+        self._ask_alerts(pair)
         fencing = FencingQuestions(self._machine, self._terminal, self._questions, self._nodes)
         pair.site.fencing = fencing.choose()
         if fencing.wants_watchdog:
@@ -177,12 +157,39 @@ class SiteQuestions:
         )
         return pair
 
+    def _show_notes(self, pair: Pair) -> None:
+        """Show the limits of the protection, and the files and names that each machine keeps."""
+        inventory_screen.show_notes(self._terminal, pair.site)
+        inventory_screen.show_own_files(
+            self._terminal, configuration.exclude_node_specific_files(pair)
+        )
+        for sentence in (*configuration.describe_own_files(pair), *host_names.describe(pair)):
+            self._terminal.say(sentence)
+
+    def _require_movable(self, pair: Pair, site_survey: SiteSurvey) -> None:
+        """Raise errors.Failed if the migration or a failover could not work."""
+        preflight.require_no_fixed_address(pair, site_survey.inventory)
+        preflight.require_network_mounts(pair, site_survey.inventory, self._stays)
+        if POSTFIX.agent.name in site_survey.products:
+            postfix.require_movable_queue(pair)
+        for number, node in enumerate(self._nodes):
+            peer_address = self._links[0].cards[1 - number].interface.ip
+            rehearsal.require_lockout(node, self._nodes[1 - number], str(peer_address))
+
+    def _ask_alerts(self, pair: Pair) -> None:
+        watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
+        watch.ask(is_brief=True)
+        alert_questions.warn_of_undeliverable_alerts(
+            self._terminal, self._questions, pair.active, watch.settings
+        )
+        pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
+
     def _survey(self, node: Node) -> SiteSurvey:
         # A fencing test may just have restarted the machine. Wait until its services are up, so
-        # that the survey finds them.
+        # that the survey finds them. A failed unit or a slow boot is no reason to stop.
         with progress.reported(self._terminal.line, lambda: f"{node.name} is booting"):
-            node.query(
-                f"timeout {BOOT_TIMEOUT:.0f} systemctl is-system-running --wait",
+            node.attempt(
+                ["timeout", f"{BOOT_TIMEOUT:.0f}", "systemctl", "is-system-running", "--wait"],
                 timeout=BOOT_TIMEOUT + 30,
             )
             units.resume(node)
@@ -215,57 +222,40 @@ class SiteQuestions:
             } or candidates
         default = next(iter(candidates))
         if len(candidates) > 1 and not (self._reuse and self._questions.known("mail")):
-            counts = {
-                name: node.call(
-                    survey.count_files,
-                    timeout=survey.INVENTORY_TIMEOUT,
-                    directories=surveys[name].inventory.directories,
-                )
-                for name, node in candidates.items()
-            }
-            # Prefer the machine with more messages, then one with listening services, then the one
-            # with more files.
-            default = max(
-                candidates,
-                key=lambda name: (
-                    counts[name][0],
-                    any(unit.ports for unit in surveys[name].inventory.units),
-                    counts[name][1],
-                ),
-            )
-            if not self._questions.is_unattended:
-                self._terminal.say(
-                    "Both machines have a mail server. The cluster will serve the "
-                    "mail of one of them. Mail on the other machine is neither "
-                    "merged nor deleted."
-                )
-                self._terminal.items(
-                    [
-                        (
-                            f"  {name}",
-                            f"{surveys[name].title}; a quick count found "
-                            f"{messages or 'no'} messages among {files} files",
-                        )
-                        for name, (messages, files) in counts.items()
-                    ]
-                )
+            default = self._compare_servers(surveys)
         elif len(candidates) == 1 and not self._questions.is_unattended:
             return candidates[default]
-        return candidates[
-            self._questions.ask(
-                "mail",
-                "machine that holds the mail now",
-                default,
-                lambda text: (
-                    ""
-                    if text in candidates
-                    else "that machine runs no mail server"
-                    if text in surveys
-                    else "that is not one of the two machines"
-                ),
-                reuse=self._reuse,
+
+        def validate(name: str) -> str:
+            if name not in surveys:
+                return "that is not one of the two machines"
+            return "" if name in candidates else "that machine runs no mail server"
+
+        question = "machine that holds the mail now"
+        answer = self._questions.ask("mail", question, default, validate, reuse=self._reuse)
+        return candidates[answer]
+
+    def _compare_servers(self, surveys: dict[str, SiteSurvey]) -> str:
+        """Show the mail servers of both machines. Return the one that probably holds the mail."""
+        ranks, items = {}, []
+        for node in self._nodes:
+            inventory = surveys[node.name].inventory
+            messages, files = node.call(
+                survey.count_files,
+                timeout=survey.INVENTORY_TIMEOUT,
+                directories=inventory.directories,
             )
-        ]
+            is_listening = any(unit.ports for unit in inventory.units)
+            ranks[node.name] = (messages, is_listening, files)
+            count = f"a quick count found {messages or 'no'} messages among {files} files"
+            items.append((f"  {node.name}", f"{surveys[node.name].title}; {count}"))
+        if not self._questions.is_unattended:
+            self._terminal.say(
+                "Both machines have a mail server. The cluster will serve the mail of one of them. "
+                "Mail on the other machine is neither merged nor deleted."
+            )
+            self._terminal.items(items)
+        return max(ranks, key=lambda name: ranks[name])
 
     def _ask_contents(
         self, active: Node, surveys: dict[str, SiteSurvey]
@@ -342,11 +332,9 @@ class SiteQuestions:
         """Return the site, without fencing and alerts."""
 
         def resources_of(agent: str) -> list[Primitive]:
-            return (
-                survey.resources(active, agent, volumes, site_survey)
-                if agent and agent in site_survey.products
-                else []
-            )
+            if agent and agent in site_survey.products:
+                return survey.resources(active, agent, volumes, site_survey)
+            return []
 
         generic_mta = [render.part(contents, MTA)] if contents.of_part(MTA) else []
         return Site(
@@ -385,9 +373,11 @@ def _sort_for_disks(site_survey: SiteSurvey) -> list[str]:
     """
     server = survey.product(site_survey.products[0])
     first = [*site_survey.databases, *(server.directories if server else ())]
-    return sorted(
-        site_survey.inventory.directories,
-        key=lambda directory: next(
-            (rank for rank, path in enumerate(first) if is_within(path, [directory])), len(first)
-        ),
-    )
+
+    def rank(directory: str) -> int:
+        for position, path in enumerate(first):
+            if is_within(path, [directory]):
+                return position
+        return len(first)
+
+    return sorted(site_survey.inventory.directories, key=rank)

@@ -9,22 +9,21 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
-from typing import Callable, Collection, Iterator, Sequence
+from typing import Collection, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
-from mailha.pair.node import Node
+from mailha.pair.node import CommandFailed, Node
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site import messages, originals, render
-from mailha.site import units as found_units
 from mailha.site.model import Pair
 from mailha.site.places import is_within
+from mailha.site.units import open_files, processes
 from mailha.steps import (
     cluster,
     configuration,
@@ -36,9 +35,12 @@ from mailha.steps import (
     units,
 )
 from mailha.steps.step import Step
+from mailha.tasks.setup.steps import holding
 
-HOLD_DROP_IN = "zz-mailha-hold.conf"
-"""A drop-in in /run that keeps a unit from being started while its data is being moved."""
+COPY_LATE_FILES = r"""find "$1" -mindepth 1 -type f -newerct "@$3" -printf '%P\0' |
+rsync -aAX --numeric-ids --update --from0 --files-from=- "$1/" "$2/"
+"""
+"""Copies the files that have changed since the time $3 from the directory $1 to $2."""
 
 MAIL = ""
 """Stands for the mail server and the MTA in the list of units that use a directory."""
@@ -51,19 +53,19 @@ def units_using(
     """Return which of the named units use each directory, plus MAIL if it holds messages."""
     users: dict[str, set[str]] = {directory: set() for directory in directories}
     owners = {directory: os.stat(directory).st_uid for directory in directories}
-    for pid, unit in found_units.processes(machine):
-        with contextlib.suppress(OSError):
-            if unit in names:
-                uid = os.stat(f"/proc/{pid}").st_uid
-                paths = [
-                    os.readlink(f"/proc/{pid}/cwd"),
-                    *(path for path, _ in found_units.open_files(machine, pid)),
-                ]
-                for directory in directories:
-                    if 0 != uid == owners[directory] or any(
-                        is_within(path, [directory]) for path in paths
-                    ):
-                        users[directory].add(unit)
+    for pid, unit in processes(machine):
+        if unit not in names:
+            continue
+        try:
+            uid = os.stat(f"/proc/{pid}").st_uid
+            paths = [path for path, _ in open_files(machine, pid)]
+            paths.append(os.readlink(f"/proc/{pid}/cwd"))
+        except OSError:  # the process has ended
+            continue
+        for directory in directories:
+            is_owner = uid != 0 and uid == owners[directory]
+            if is_owner or any(is_within(path, [directory]) for path in paths):
+                users[directory].add(unit)
     for directory in directories:
         if any(messages.message_files(*folder) for folder in messages.walk(machine, [directory])):
             users[directory].add(MAIL)
@@ -72,11 +74,8 @@ def units_using(
 
 def read_site_list(node: Node) -> Contents:
     """Return the site list of a node, or an empty list if the node has none."""
-    return (
-        contents.parse(node.run(f"cat {contents.FILE}"))
-        if node.exists(contents.FILE)
-        else Contents()
-    )
+    text = node.read(contents.FILE)
+    return Contents() if text is None else contents.parse(text)
 
 
 def publish_site_list(pair: Pair, listed: Contents) -> None:
@@ -130,15 +129,11 @@ class ConfigurePrograms(Step):
     def apply(self) -> str:
         """Back up the files, change them, and copy them to the standby."""
         configuration.back_up(self.node, self._rows)
-        return "\n".join(
-            filter(
-                None,
-                [
-                    configuration.configure(self._pair, self._rows),
-                    configuration.copy(self._pair, self._pair.site.contents),
-                ],
-            )
-        )
+        remarks = [
+            configuration.configure(self._pair, self._rows),
+            configuration.copy(self._pair, self._pair.site.contents),
+        ]
+        return "\n".join(remark for remark in remarks if remark)
 
 
 class Adoption:
@@ -176,14 +171,14 @@ class CopyDirectories(Step):
         """Copy the directories. Raises errors.Failed if too little space would be left."""
         adoption, site = self._adoption, self._adoption.pair.site
         place = _require_disk(adoption.pair)
-        free = int(self.node.run(f"df --output=avail --block-size=1M {place} | tail -n 1"))
+        free = int(self.node.run(["df", "--output=avail", "--block-size=1M", place]).split()[-1])
         needed = data.size(self.node, list(adoption.sources), site.contents.machine)
         if free * 0.9 < needed < data.UNKNOWN_SIZE:
             raise errors.Failed(
                 f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, "
                 f"and {place} has {free} MiB free",
-                remedy="free space on the mail "
-                "disk, or answer that the directory belongs to the machine",
+                remedy="free space on the mail disk, or answer that the directory belongs to the "
+                "machine",
             )
         data.reserve(self.node, adoption.sources, site.contents.machine)
         adoption.start_time = data.clock(self.node)
@@ -207,16 +202,16 @@ class MountDirectories(Step):
         self._may_start = True
         # A unit with a resource of its own is stopped through Pacemaker, unless it is being added.
         added_units = site.contents.guarded.keys() - read_site_list(self.node).guarded.keys()
-        managed = {
-            MAIL,
-            *(unit.name for unit in site.contents.units if not unit.part),
-        } - added_units
+        with_resource = {unit.name for unit in site.contents.units if not unit.part}
+        managed = {MAIL, *with_resource} - added_units
         self._stops_mail = not managed.isdisjoint(adoption.users)
         self._units = [name for name in adoption.users if name not in managed]
-        stopped = [*self._units, *([site.title] if self._stops_mail else [])]
-        self.title = f"mount {errors.join_names(list(adoption.sources))} from the mail disk" + (
-            f"; {errors.join_names(stopped)} stops for a moment" if stopped else ""
-        )
+        stopped = list(self._units)
+        if self._stops_mail:
+            stopped.append(site.title)
+        self.title = f"mount {errors.join_names(list(adoption.sources))} from the mail disk"
+        if stopped:
+            self.title += f"; {errors.join_names(stopped)} stops for a moment"
 
     def done(self) -> bool:
         """Return True if the directories have moved."""
@@ -225,25 +220,20 @@ class MountDirectories(Step):
     def apply(self) -> None:
         """Move the directories. The originals are valid until the site list names the copies."""
         adoption, site, node = self._adoption, self._site, self.node
-        with self._mail_stopped() as require_stopped, self._units_stopped():
+        resources = self._mail_resources() if self._stops_mail else []
+        with holding.resources_stopped(node, resources, site.sync), self._units_stopped():
             _require_disk(adoption.pair)
             holders.require_none(node, list(adoption.sources), site.contents.machine)
             final_copy_time = data.clock(node)
             data.copy(node, adoption.sources, site.contents.machine, since=adoption.start_time)
-            require_stopped()
+            holding.require_stopped(node, resources)
             proofs.forget_all(node)
             renamed = self._switch_to_copies()
             for directory in renamed:
                 # A program that keeps no file open was not stopped, and may have written to the
                 # original since the final copy. Copy those files, too.
-                old = shlex.quote(directory + BACKUP_SUFFIX)
-                node.run(
-                    f"find {old} -mindepth 1 -type f -newerct @{final_copy_time - 1} "
-                    "-printf '%P\\0' | "
-                    f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
-                    f"{shlex.quote(directory)}/",
-                    timeout=data.COPY_TIMEOUT,
-                )
+                original, since = directory + BACKUP_SUFFIX, str(final_copy_time - 1)
+                node.script(COPY_LATE_FILES, original, directory, since, timeout=data.COPY_TIMEOUT)
         adoption.pair.standby.call(
             originals.set_aside,
             kept=site.contents.machine,
@@ -279,7 +269,8 @@ class MountDirectories(Step):
         except errors.Failed as error:
             # Make Pacemaker probe the resource and see the failure. It then recovers the mounts
             # before it starts the mail service.
-            self.node.query(f"crm_resource --refresh --resource {mounts.name}")
+            with contextlib.suppress(CommandFailed):
+                Cluster(self.node).resource(mounts.name, "--refresh")
             raise errors.Failed(
                 error.reason,
                 remedy="the services that use the directory stay "
@@ -302,81 +293,29 @@ class MountDirectories(Step):
 
     @contextlib.contextmanager
     def _units_stopped(self) -> Iterator[None]:
-        """Keep the units stopped, so that no socket, timer or monitor starts them."""
+        """Keep the units stopped, and then start those that were running."""
         active = units.running(self.node, self._units)
         try:
-            self.node.run(
-                f"""for unit in {shlex.join(self._units)}; do
-    mkdir -p "/run/systemd/system/$unit.d"
-    printf '[Unit]\\nConditionPathExists=!/\\n' >"/run/systemd/system/$unit.d/{HOLD_DROP_IN}"
-done; systemctl daemon-reload""",
-                timeout=units.RELOAD_TIMEOUT,
-            )
-            units.stop(self.node, self._units)
+            holding.hold_units(self.node, self._units)
             yield
         finally:
             if self._may_start:
-                release_units(self.node)
+                holding.release_units(self.node)
                 units.start(self.node, active)
 
-    @contextlib.contextmanager
-    def _mail_stopped(self) -> Iterator[Callable[[], None]]:
-        """Keep the mail services stopped through Pacemaker.
-
-        The target-role is set by a rule that expires, so the services start again if this node
-        dies. Yields a function that raises errors.Failed if they are still running.
-        """
-        site = self._site
-        names = [
-            resource.name
-            for resource in filter(None, [site.server[-1], site.mta, site.database])
-            if self._stops_mail and cluster.has_element(self.node, resource.name)
-        ]
-
-        def require_stopped() -> None:
-            for name in names:
-                if Cluster(self.node).locate(name):
-                    raise errors.Failed(
-                        f"Pacemaker is not keeping {name} stopped",
-                        remedy="leave maintenance mode, and run 'mailha setup'",
-                    )
-
-        try:
-            until = self.node.run("date -u -d '30 minutes' +%FT%TZ")
-            for name in names:
-                self.node.run(
-                    "cibadmin --modify --xml-pipe --scope resources",
-                    stdin=(
-                        f'<primitive id="{name}"><meta_attributes id="{name}-hold" score="INFINITY">'
-                        f'<rule id="{name}-hold-rule" score="0"><date_expression id="{name}-hold-date" '
-                        f'operation="lt" end="{until}"/></rule><nvpair id="{name}-hold-role" '
-                        'name="target-role" value="Stopped"/></meta_attributes></primitive>'
-                    ),
-                )
-            if names:
-                transitions.wait_for(self.node, names)
-            yield require_stopped
-        finally:
-            for name in names:
-                self.node.run(
-                    f"cibadmin --delete --xml-text '<meta_attributes id=\"{name}-hold\"/>'"
-                )
-            if names:
-                transitions.wait_for(self.node, names, [site.sync])
-
-
-def release_units(node: Node) -> None:
-    """Allow the units that were kept stopped to start again."""
-    node.run(
-        f"rm -f /run/systemd/system/*.d/{HOLD_DROP_IN}; systemctl daemon-reload",
-        timeout=units.RELOAD_TIMEOUT,
-    )
+    def _mail_resources(self) -> list[str]:
+        """Return the mail server, the MTA and the database, as far as the cluster has them."""
+        names = []
+        for resource in (self._site.server[-1], self._site.mta, self._site.database):
+            if resource and cluster.has_element(self.node, resource.name):
+                names.append(resource.name)
+        return names
 
 
 def _require_disk(pair: Pair) -> str:
     """Return where the last mail disk is mounted. Raises errors.Failed after a failover."""
     place = pair.site.volumes[-1].place
-    if not pair.active.test(f"mountpoint -q {place}"):
+    if not pair.active.succeeds(["mountpoint", "-q", place]):
         raise errors.Failed(
             f"the mail disk is no longer mounted on {pair.active.name}",
             remedy="run 'mailha setup' again",
@@ -403,7 +342,7 @@ class CompleteSiteList(Step):
         dropped = read_site_list(self.node).guarded.keys() - listed.guarded.keys()
         publish_site_list(self._pair, listed)
         rehearsal.call_agent(self.node, render.mounts(listed), "start")
-        release_units(self.node)
+        holding.release_units(self.node)
         for node in self._pair.nodes:
             units.remove_guards(node, dropped)
 
@@ -416,15 +355,17 @@ class SyncWholeSite(Step):
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._resource = pair.site.sync
-        self._command = f"crm_resource --resource {pair.site.sync}"
+        self._cluster = Cluster(pair.active)
 
     def done(self) -> bool:
         """Return True if the resource uses the "site" profile."""
-        return self.node.run(f"{self._command} --get-parameter profile") == "site"
+        return self._cluster.resource(self._resource, "--get-parameter", "profile") == "site"
 
     def apply(self) -> None:
         """Change the parameter. config-sync applies it without a restart of the mail services."""
-        self.node.run(f"{self._command} --set-parameter profile --parameter-value site")
+        self._cluster.resource(
+            self._resource, "--set-parameter", "profile", "--parameter-value", "site"
+        )
         transitions.wait_for(self.node, [self._resource])
 
 

@@ -8,14 +8,12 @@ and Pacemaker's alert agent sends them through the local sendmail.
 from __future__ import annotations
 
 import re
-import shlex
 from xml.etree.ElementTree import Element
 
-from mailha.alerts import events as alert
+from mailha.alerts import events
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
-from mailha.pair.node import Node
-from mailha.products import programs
+from mailha.pair.node import NO_SUCH_PROGRAM, Node
 from mailha.site import model, render
 from mailha.site.model import ALERT_PROGRAM, Pair, Site
 from mailha.site.patch import Patch
@@ -27,15 +25,20 @@ NO_RECIPIENT = "nobody"
 TEST_TIMEOUT = 120.0
 """Timeout for sending a test alert by email and to the webhook, in seconds."""
 
+_EMAIL_ADDRESS = re.compile(r"[\w.+%][\w.+%-]*@[\w-]+(\.[\w-]+)+", re.ASCII)
+
+_NO_POSTFIX = (1, NO_SUCH_PROGRAM)
+"""The exit codes of postconf if Postfix is not configured, or not installed."""
+
+_UNRESOLVED = (2, 124)
+"""The exit codes of getent for an unknown name, and of timeout for a silent name server."""
+
 
 def address_error(answer: str) -> str:
     """Return why an answer is neither an email address nor NO_RECIPIENT, or "" if it is valid."""
-    return (
-        ""
-        if answer == NO_RECIPIENT
-        or re.fullmatch(r"[\w.+%][\w.+%-]*@[\w-]+(\.[\w-]+)+", answer, re.ASCII)
-        else "that is not an email address"
-    )
+    if answer == NO_RECIPIENT or _EMAIL_ADDRESS.fullmatch(answer):
+        return ""
+    return "that is not an email address"
 
 
 def recipient_error(source: Node, answer: str) -> str:
@@ -45,67 +48,78 @@ def recipient_error(source: Node, answer: str) -> str:
     """
     if answer == NO_RECIPIENT or address_error(answer):
         return address_error(answer)
+    if source.succeeds(["test", "-x", events.SENDMAIL]):
+        return ""
     return (
-        ""
-        if source.test(f"[ -x {alert.SENDMAIL} ]")
-        else f"{alert.SENDMAIL} is missing on {source.name}: specify a relay, or install Postfix there"
+        f"{events.SENDMAIL} is missing on {source.name}: specify a relay, or install Postfix there"
     )
+
+
+def _postfix_settings(node: Node, *names: str) -> str:
+    """Return the expanded values, one on each line; none if the node does not use Postfix."""
+    return node.run(["postconf", "-xh", *names], accept=(0, *_NO_POSTFIX))
 
 
 def relayhost(node: Node) -> str:
     """Return the relayhost of a node's Postfix as HOST:PORT, or "" if it has none."""
-    match = re.match(r"(\[[^]]+\]|[^:,\s]+)(?::(\w+))?", node.query(programs.READ_RELAYHOST))
+    match = re.match(r"(\[[^]]+\]|[^:,\s]+)(?::(\w+))?", _postfix_settings(node, "relayhost"))
     if match is None:
         return ""
     port = match[2] or "smtp"
     ports = {"smtp": "25", "submission": "587", "smtps": "465", "submissions": "465"}
-    return f"{match[1] if ':' in match[1] else match[1].strip('[]')}:{ports.get(port, port)}"
+    host = match[1] if ":" in match[1] else match[1].strip("[]")
+    return f"{host}:{ports.get(port, port)}"
 
 
 def is_cluster_host(pair: Pair, host: str) -> bool:
     """Return True if a host name or address refers to a node or to the floating address."""
-    names = {
-        host.lower(),
-        *(
-            line.split()[0]
-            for line in pair.active.query(
-                f"timeout 20 getent ahosts -- {shlex.quote(host)}"
-            ).splitlines()
-        ),
-    }
-    local_names = {
-        pair.site.ip,
-        pair.site.ip6,
-        "localhost",
-        "::1",
-        "::",
-        "0.0.0.0",
-        *(node.name.lower() for node in pair.nodes),
-        *(
-            address
-            for node in pair.nodes
-            for address in re.findall(r"\binet6? ([^/\s]+)", node.query("ip -oneline address show"))
-        ),
-    }
+    lookup = ["timeout", "20", "getent", "ahosts", "--", host]
+    names = {host.lower()}
+    for line in pair.active.run(lookup, accept=(0, *_UNRESOLVED)).splitlines():
+        names.add(line.split()[0])
+    local_names = {pair.site.ip, pair.site.ip6, "localhost", "::1", "::", "0.0.0.0"}
+    for node in pair.nodes:
+        local_names.add(node.name.lower())
+        interfaces = node.run(["ip", "-oneline", "address", "show"])
+        local_names.update(re.findall(r"\binet6? ([^/\s]+)", interfaces))
     return any(name in local_names or re.fullmatch(r"127(\.\d+){3}", name) for name in names)
 
 
 def is_local_domain(node: Node, domain: str) -> bool:
     """Return True if Postfix or Exim on a node delivers mail for a domain locally."""
-    return bool(re.fullmatch(r"[\w.-]+", domain)) and node.test(
-        f"domain={domain.lower()}\n{programs.IS_LOCAL_DOMAIN}"
-    )
+    domain = domain.lower()
+    if not re.fullmatch(r"[\w.-]+", domain):
+        return False
+    if node.has_program("postconf"):
+        lists = ("mydestination", "virtual_mailbox_domains", "virtual_alias_domains")
+        entries = _postfix_settings(node, *lists).replace(",", " ").split()
+        return any(_has_domain(node, entry, domain) for entry in entries)
+    for exim in ("exim4", "exim"):
+        if node.has_program(exim):
+            # The expansion fails if the configuration has no list with this name.
+            condition = "${if match_domain{" + domain + "}{+local_domains}}"
+            return node.attempt([exim, "-be", condition]).stdout.strip() == "true"
+    return False
+
+
+def _has_domain(node: Node, entry: str, domain: str) -> bool:
+    """Return True if an entry of a Postfix domain list matches: a file, a table or a name."""
+    if entry.startswith("/"):
+        return domain in (node.read(entry) or "").lower().splitlines()
+    if ":" in entry:
+        return node.succeeds(["timeout", "10", "postmap", "-q", domain, entry])
+    return entry.lower() == domain
 
 
 def test_delivery(node: Node) -> str:
     """Send a test alert through the relay and the webhook. Return the error, or ""."""
     try:
-        output = node.run(
-            'output=$(mailha alert test --here 2>&1) || echo "${output:-no reason}"',
-            timeout=TEST_TIMEOUT,
-        )
+        result = node.attempt(["mailha", "alert", "test", "--here"], timeout=TEST_TIMEOUT)
     except errors.Failed as error:
         return str(error)
+    if result.code == 0:
+        return ""
+    output = (result.stdout + result.stderr).strip() or "no reason"
     return "; ".join(re.findall("FAILED: (.*)", output) or output.splitlines())
 
 
@@ -116,9 +130,10 @@ def send_test(host: Node, recipient: str) -> str:
     """
     if recipient in ("", NO_RECIPIENT):
         return "No alerts will be sent. Run 'mailha setup' again to specify a relay or a webhook."
-    kind, to = (f"{alert.VARIABLE_PREFIX}{name}" for name in ("kind", "recipient"))
+    prefix = events.VARIABLE_PREFIX
+    variables = [f"{prefix}kind={events.TEST}", f"{prefix}recipient={recipient}"]
     try:
-        host.run(f"{kind}={alert.TEST} {to}={shlex.quote(recipient)} {ALERT_PROGRAM}")
+        host.run(["env", *variables, ALERT_PROGRAM])
     except errors.Failed as error:
         return f"Cannot send a test alert to {recipient}: {error}"
     return (
@@ -138,9 +153,7 @@ class RemoveEventAlert(Step):
 
     def apply(self) -> None:
         """Delete the alert's element."""
-        self.node.run(
-            f"cibadmin --delete --scope alerts --xml-text '<alert id=\"{model.ALERT}\"/>'"
-        )
+        Cluster(self.node).delete("alert", model.ALERT)
 
 
 class SetRecipient(Step):
@@ -154,11 +167,11 @@ class SetRecipient(Step):
 
     def done(self) -> bool:
         """Return True if an alert has this recipient."""
-        return any(
-            recipient.get("value") == self._recipient
-            for element in self._alerts()
-            for recipient in element.iter("recipient")
-        )
+        for element in self._alerts():
+            for recipient in element.iter("recipient"):
+                if recipient.get("value") == self._recipient:
+                    return True
+        return False
 
     def apply(self) -> str:
         """Add the alert or change its recipient, and send a test alert."""
@@ -174,7 +187,7 @@ class SetRecipient(Step):
                 f"{name}-recipient-1" if first is None else first.attrib["id"],
                 value=self._recipient,
             )
-        self.node.run(cluster.MODIFY, stdin=str(patch))
+        Cluster(self.node).modify(str(patch))
         return send_test(self.node, self._recipient)
 
     def _alerts(self) -> list[Element]:

@@ -51,6 +51,9 @@ default of half the token timeout, knet would not abandon a flapping link before
 
 RELOAD_TIMEOUT = 30.0
 
+_NOT_RUNNING = 1
+"""The exit code of corosync-cmapctl before Corosync has started."""
+
 _COMMENT = "# The node timeout; 'mailha setup --change' changes it."
 
 _REPLACED = re.compile(
@@ -62,11 +65,9 @@ _REPLACED = re.compile(
 
 def timeout_error(text: str) -> str:
     """Return why a string is not a valid node timeout, or "" if it is valid."""
-    return (
-        ""
-        if text.isdecimal() and 1 <= int(text) <= MAXIMUM
-        else f"'{text}' is not a whole number of seconds from 1 to {MAXIMUM}"
-    )
+    if text.isdecimal() and 1 <= int(text) <= MAXIMUM:
+        return ""
+    return f"'{text}' is not a whole number of seconds from 1 to {MAXIMUM}"
 
 
 def default(nodes: Sequence[Node]) -> int:
@@ -114,7 +115,8 @@ def with_timeout(text: str, seconds: int) -> str:
 def is_set(node: Node, seconds: int) -> bool:
     """Return True if a node has this timeout, both in its file and in the running Corosync."""
     expected = {"token": seconds * 1000, "consensus": CONSENSUS}
-    written, running = corosync.settings(node), node.query("corosync-cmapctl runtime.config.totem.")
+    written = corosync.settings(node)
+    running = node.run(["corosync-cmapctl", "runtime.config.totem."], accept=(0, _NOT_RUNNING))
     return all(
         written.get(f"totem.{name}") == str(value)
         and f"totem.{name} (u32) = {value}\n" in f"{running}\n"

@@ -1,0 +1,190 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Compare an answers file with a running pair, and refuse what setup cannot change."""
+
+from __future__ import annotations
+
+from typing import Iterator, Sequence
+
+from mailha.check.companions import ONE_NODE_FILE
+from mailha.cluster.fence_agents import BMC, SETUP_OFFERS, setup_offer
+from mailha.common import errors, text_files
+from mailha.console.questions import YES, Questions
+from mailha.console.terminal import Terminal
+from mailha.pair.node import Node
+from mailha.site import devices, model
+from mailha.site.devices import FencingDevice
+from mailha.site.model import Site
+from mailha.steps import runner
+from mailha.tasks.setup import alert_questions, change, change_questions, inventory_screen
+from mailha.tasks.setup.alert_answers import RECIPIENT, wants_no_alerts
+from mailha.tasks.setup.change_questions import NONE
+from mailha.tasks.setup.fencing_questions import WATCHDOG
+from mailha.tasks.setup.running_pair import CONVERT
+from mailha.tasks.setup.steps import alerts
+
+
+def compare_answers(terminal: Terminal, questions: Questions, node: Node, *, dry_run: bool) -> None:
+    """Check the answers file against the pair, and apply the alert address in it.
+
+    Raises errors.Failed, for example if an answer differs from the pair's current setting and
+    cannot be applied.
+    """
+    if not questions.is_unattended:
+        return
+    try:
+        site = model.read(node)
+    except errors.Failed:
+        return  # not a pair; the caller reports that
+    answers = questions.given("")
+    settings = alert_questions.settings_with_answers(questions, node, site.recipient)
+    if wants_no_alerts(answers.get(RECIPIENT, "")) and settings.alert_to:
+        raise errors.Failed(
+            f"the answer '{questions.name_in_file(RECIPIENT)}' cannot be applied: alerts go to "
+            f"{settings.alert_to}",
+            remedy=f"'alert-relay: {NONE}' turns them off",
+        )
+    alert_questions.warn_of_undeliverable_alerts(terminal, questions, node, settings)
+    if settings.has_alerts:
+        answers.pop(RECIPIENT, "")  # alert_questions.update() applies it
+    for name, reason in _find_inapplicable_answers(answers, site, node):
+        raise errors.Failed(
+            f"the answer '{questions.name_in_file(name)}' cannot be applied: {reason}",
+            remedy="nothing was changed; correct the answers file",
+        )
+    recipient = answers.get(RECIPIENT) or NONE
+    step = alerts.SetRecipient(node, site, recipient)
+    if wants_no_alerts(recipient) or step.done():
+        return
+    questions.require_valid(RECIPIENT, lambda _, text: alerts.recipient_error(node, text))
+    if dry_run or not questions.agree("load", step.title):
+        runner.show([step], terminal.line)
+    else:
+        runner.run([step], terminal.line)
+
+
+def _find_inapplicable_answers(
+    answers: dict[str, str], site: Site, node: Node
+) -> Iterator[tuple[str, str]]:
+    """Yield (name, reason) for each answer that asks for a change that setup cannot make."""
+    yield from _inapplicable_to_fencing(answers, site, node)
+    if answers.get("address6") == NONE and site.address6:
+        yield (
+            "address6",
+            "setup cannot remove an address; delete the resource "
+            f"{site.address6.name} with crm or pcs first",
+        )
+    if answers.get("disk") and not _is_mail_disk(answers["disk"], site, node):
+        yield "disk", f"the mail is on {site.volumes[0].device}, and setup does not move it"
+    if wants_no_alerts(answers.get(RECIPIENT, "")) and site.recipient:
+        yield (
+            RECIPIENT,
+            f"alerts go to {site.recipient}; to turn them off, delete the alert "
+            f"{model.ALERT} with crm or pcs",
+        )
+    if not site.contents.group and answers.get(CONVERT, "").lower() not in YES:
+        for name in _exceptions_to_what_moves(answers, node):
+            yield name, f"it needs '{CONVERT}: yes'; {ONE_NODE_FILE} lists what stays in this pair"
+
+
+def _exceptions_to_what_moves(answers: dict[str, str], node: Node) -> Iterator[str]:
+    """Yield the names of the answers that only a converted pair can apply."""
+    staying = text_files.parse_list((node.read(ONE_NODE_FILE) or "").lower())
+    for name, answer in answers.items():
+        if name in (inventory_screen.MACHINE, inventory_screen.MOVE):
+            if answer not in ("", inventory_screen.NOTHING):
+                yield name
+        elif name.startswith(inventory_screen.SERVICE_PREFIX) and answer == inventory_screen.STAYS:
+            if name.removeprefix(inventory_screen.SERVICE_PREFIX) not in staying:
+                yield name
+
+
+def _inapplicable_to_fencing(
+    answers: dict[str, str], site: Site, node: Node
+) -> Iterator[tuple[str, str]]:
+    """Yield (name, reason) for each fencing answer that setup cannot apply."""
+    current = _fencing_values(site)
+    current.update(_default_values(answers, current, node))
+    for name, values in current.items():
+        answer = answers.get(name, "")
+        if answer not in values and not set(answer.split()) <= values:
+            shown = " and ".join(sorted(values - {"", NONE})) or NONE
+            yield name, f"the cluster has {shown}, and only crm or pcs can change that"
+    if change.password_scripts(site):
+        return
+    for name, script in change_questions.PASSWORD_SCRIPTS.items():
+        # The initial setup ignores a password for a kind of device that it does not use, and does
+        # not store it. So complain only if a different password is stored.
+        if answers.get(name) and change.stored_password(node, script) not in ("", answers[name]):
+            yield name, f"no fencing device takes its password from {script}"
+
+
+def _fencing_values(site: Site) -> dict[str, set[str]]:
+    """Return the current values of the fencing answers that setup cannot change, by name."""
+    current = {}
+    if site.watchdog:
+        current["fencing"] = {WATCHDOG} if site.fencing else {WATCHDOG, NONE}
+    bmcs = change.bmcs(site)
+    for target, devices_of_node in site.fencing.items():
+        host = target.partition(".")[0].lower()
+        for device in devices_of_node:
+            for name, value in _answers_for(device, host, is_own_bmc=host in bmcs):
+                current.setdefault(name, set()).add(value)
+    return current
+
+
+def _answers_for(
+    device: FencingDevice, host: str, *, is_own_bmc: bool
+) -> Iterator[tuple[str, str]]:
+    """Yield (name, value) for each answer that describes the device of a host.
+
+    is_own_bmc: setup has configured this BMC, and can therefore change its address and user.
+    """
+    parameters = device.parameters
+    yield "fencing", device.agent
+    yield f"fence-ip.{host}", parameters.get("ip", "")
+    yield f"fence-plug.{host}", device.plug
+    for name, value in parameters.items():
+        yield f"fence-{name.lower()}", value
+    if "systems_uri" in parameters:
+        yield f"bmc-system.{host}", parameters["systems_uri"]
+    if is_own_bmc:
+        yield "fencing", BMC
+        return
+    for kind, offer in SETUP_OFFERS.items():
+        if offer.agent == device.agent:
+            yield "fencing", kind
+    yield f"bmc.{host}", parameters.get("ip", "")
+    yield "bmc-user", parameters.get("username", "")
+
+
+def _default_values(
+    answers: dict[str, str], current: dict[str, set[str]], node: Node
+) -> dict[str, set[str]]:
+    """Return the fence agent's defaults for the answered parameters that no device sets."""
+    parameters = {name for name in answers if name.startswith("fence-") and "." not in name}
+    unset = parameters - {*current, "fence-password"}
+    offer = setup_offer(answers.get("fencing", ""))
+    if not unset or not offer or not offer.agent:
+        return {}
+    needs = devices.read_parameters([node], offer)
+    defaults = {f"fence-{name.lower()}": "" for name in needs.optional}
+    for name, parameter in needs.prompted.items():
+        if name != "ip":
+            defaults[f"fence-{name.lower()}"] = parameter.default
+    return {name: {default, NONE} for name, default in defaults.items() if name in unset}
+
+
+def _is_mail_disk(answer: str, site: Site, node: Node) -> bool:
+    """Return True if the mail is on the disks that an answer names. Ignore unknown devices."""
+    if site.mirror or answer == "drbd":
+        return bool(site.mirror) and answer == "drbd"
+    used = _kernel_names(node, ["--list", "--inverse"], [volume.device for volume in site.volumes])
+    if not used:
+        return True
+    return all(_kernel_names(node, ["--nodeps"], [word]) <= used for word in answer.split())
+
+
+def _kernel_names(node: Node, options: Sequence[str], paths: Sequence[str]) -> set[str]:
+    """Return the devices that lsblk lists; none if a path is not a block device on this node."""
+    result = node.attempt(["lsblk", "--noheadings", *options, "--output", "KNAME", *paths])
+    return set(result.stdout.split()) if result.code == 0 else set()
