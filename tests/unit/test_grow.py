@@ -42,7 +42,8 @@ def below_drbd(name, *, volume=100 * G, free=0, disk=0, drbd=100 * G - 4 * M, se
     """Return a node with DRBD on a logical volume. disk: the bytes by which its disk has grown."""
     backing = plain or row(VOLUME, "lvm", volume)
     return ScriptedNode(name, {
-        "readlink -m /dev/drbd0": f"0\nmail\n{backing['name']}", "drbdadm status": state,
+        "readlink -m /dev/drbd0": "/dev/drbd0", "sh-resources": "mail", "sh-minor mail": "0",
+        "sh-ll-dev minor-0": backing["name"], "drbdadm status": state,
         "lvs ": f"{segment} data {4 * M} {free}", "pvs ": f"/dev/sdb {M} {volume + free}",
         **lsblk(backing), **lsblk(row("/dev/drbd0", "disk", drbd)),
         **lsblk(row("/dev/sdb", "disk", volume + free + disk + 4 * M)),

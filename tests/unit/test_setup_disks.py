@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import io
 import json
-import subprocess
 
 import pytest
 from fake_machine import FakeMachine
@@ -14,21 +13,18 @@ from scripted_node import ScriptedNode
 from mailha.common import errors
 from mailha.console import questions, terminal
 from mailha.node import mounts
+from mailha.node.machine import Machine
+from mailha.pair.node import CommandFailed, Node
 from mailha.site import source_mounts
 from mailha.steps import blocks, disk
 from mailha.tasks.setup import disk_questions
 
 
-class Shell:
-    """A machine that runs scripts in a real shell."""
+class Shell(Node):
+    """A machine that runs the real programs."""
 
-    name = "alice"
-
-    def query(self, script):
-        return subprocess.run(["sh", "-euc", script], stdout=subprocess.PIPE,
-                              text=True).stdout.strip()
-
-    run = query
+    def __init__(self):
+        super().__init__(Machine(), "alice")
 
     def call(self, function, timeout, **arguments):
         return function(None, **arguments)
@@ -39,8 +35,11 @@ def test_a_disk_with_data_and_no_signature_is_not_empty(tmp_path):
     shell, path = Shell(), tmp_path / "disk"
     with open(path, "wb") as file:
         file.truncate(64 << 20)
-    assert disk.describe_contents(shell, str(path),
-                                  "") == disk.describe_contents(shell, str(path), "", 60) == ""
+    assert (
+        disk.describe_contents(shell, str(path), "")
+        == disk.describe_contents(shell, str(path), "", 60)
+        == ""
+    )
     # A disk that was not read completely is not reported as empty.
     assert "the rest was not read" in disk.describe_contents(shell, str(path), "", 1e-9)
     with open(path, "r+b") as file:
@@ -59,53 +58,50 @@ def test_shared_disk_is_not_treated_as_two_disks(tmp_path):
     assert not disk.is_same_disk([Shell(), Shell()], [one, other])
 
 
-class Bare:
-    """A machine without any disk: every query returns nothing."""
-
-    def __init__(self, name):
-        self.name = name
-
-    def query(self, script):
-        return ""
-
-
 def test_setup_without_a_disk_fails_with_a_remedy(monkeypatch, capsys):
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
     machine = FakeMachine()
-    disks = disk_questions.DiskQuestions(terminal.standard(), questions.Questions(machine, None),
-                                         [Bare("alice"), Bare("bob")], [None], "")
+    disks = disk_questions.DiskQuestions(
+        terminal.standard(),
+        questions.Questions(machine, None),
+        [ScriptedNode("alice"), ScriptedNode("bob")],
+        [None],
+        "",
+    )
     with pytest.raises(errors.Failed, match="nothing was changed.*free space in a volume group"):
-        disks.choose(Bare("alice"), "cyrus", ["/var/spool/cyrus"], [], reuse=False)
+        disks.choose(ScriptedNode("alice"), "cyrus", ["/var/spool/cyrus"], [], reuse=False)
     assert "no free disk, partition or volume group on alice and bob" in " ".join(
-        capsys.readouterr().out.split())
+        capsys.readouterr().out.split()
+    )
 
 
-class WithSan(Bare):
-    """A machine with a disk that lsblk does not show, and that holds data of an unknown kind."""
-
-    def query(self, script):
-        return str(64 << 20) if "blockdev" in script else ""
-
-    def test(self, script):
-        return script == "[ -b /dev/san ]"
-
-    def call(self, function, **arguments):
-        return blocks.BlockScan(64 << 20, 0, True) if function is blocks.read else []
-
-    run = query
+def with_san(name):
+    """Return a machine with a disk that lsblk does not show, and with data of an unknown kind."""
+    return ScriptedNode(
+        name,
+        {
+            "blockdev": str(64 << 20),
+            "test -e": CommandFailed("no proof"),
+            "read": blocks.BlockScan(64 << 20, 0, True),
+        },
+    )
 
 
-@pytest.mark.parametrize("answers, typed, error", [
-    ({"disk": "/dev/san"}, "", "/dev/san holds data of an unknown kind"),
-    ({"disk": "/dev/san", "erase": "/dev/san"}, "", ""),
-    (None, "/dev/san\n/dev/other\n", "/dev/san holds data of an unknown kind"),
-    (None, "/dev/san\n/dev/san\n", "")])
+@pytest.mark.parametrize(
+    "answers, typed, error",
+    [
+        ({"disk": "/dev/san"}, "", "/dev/san holds data of an unknown kind"),
+        ({"disk": "/dev/san", "erase": "/dev/san"}, "", ""),
+        (None, "/dev/san\n/dev/other\n", "/dev/san holds data of an unknown kind"),
+        (None, "/dev/san\n/dev/san\n", ""),
+    ],
+)
 def test_disk_with_data_needs_a_confirmation(monkeypatch, answers, typed, error):
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
-    hosts = [WithSan("alice"), WithSan("bob")]
-    disks = disk_questions.DiskQuestions(terminal.standard(),
-                                         questions.Questions(FakeMachine(), answers),
-                                         hosts, [None], "")
+    hosts = [with_san("alice"), with_san("bob")]
+    disks = disk_questions.DiskQuestions(
+        terminal.standard(), questions.Questions(FakeMachine(), answers), hosts, [None], ""
+    )
 
     def choose():
         return disks.choose(hosts[0], "cyrus", ["/var/lib/cyrus"], [], reuse=False)
@@ -118,81 +114,97 @@ def test_disk_with_data_needs_a_confirmation(monkeypatch, answers, typed, error)
 
 
 def test_free_disks_and_volume_groups_are_listed():
-    class Machine(Bare):
-        def query(self, script):
-            if "lsblk" in script:
-                return json.dumps({"blockdevices": [
-                    {"name": name, "kname": name, "type": kind, "fstype": fstype,
-                     "size": size << 30,
-                     "mountpoint": None, "ro": False}
-                    for name, kind, fstype, size in (
-                        ("/dev/sda1", "part", "ext4", 9), ("/dev/sda2", "part", None, 20),
-                        ("/dev/sda3", "part", None, 0), ("/dev/sdb", "disk", None, 900),
-                        ("/dev/sdc", "disk", None, 800))]})
-            if "blockdev" in script:
-                return ""
-            if "vgs" in script:
-                return f"vg0 {50 << 30}\n  full 0"
-            if "by-id" in script and "readlink -f $each" in script:
-                return "/dev/disk/by-id/ata-1 /dev/sdb"
-            if "readlink" in script:
-                return "/dev/sdc"
-            return "/dev/disk/by-id/ata-1\n/dev/sda2"
-
-    assert disk.free_disks(Machine("alice"), ["/dev/disk/by-id/san"]) == {
+    rows = [
+        {**disk_of(name, None), "type": kind, "fstype": fstype, "size": size << 30, "ro": False}
+        for name, kind, fstype, size in (
+            ("/dev/sda1", "part", "ext4", 9),
+            ("/dev/sda2", "part", None, 20),
+            ("/dev/sda3", "part", None, 0),
+            ("/dev/sdb", "disk", None, 900),
+            ("/dev/sdc", "disk", None, 800),
+        )
+    ]
+    alice = with_disks(rows, {"ata-1": "/dev/sdb"})
+    alice.outputs["vgs"] = f"vg0 {50 << 30}\n  full 0"
+    alice.outputs["readlink -m /dev/disk/by-id/san"] = "/dev/sdc"
+    alice.outputs["test -b /dev/vg0"] = CommandFailed("no volume")
+    assert disk.free_disks(alice, ["/dev/disk/by-id/san"]) == {
         "/dev/disk/by-id/ata-1": "900.0 GiB, disk /dev/sdb",
         "/dev/sda2": "20.0 GiB, partition /dev/sda2",
-        "vg0": "50.0 GiB, free in this volume group, in which setup creates a volume"}
-    assert disk.capacity(Machine("alice"), "vg0:20G") == 20 << 30
+        "vg0": "50.0 GiB, free in this volume group, in which setup creates a volume",
+    }
+    assert disk.capacity(alice, "vg0:20G") == 20 << 30
     with pytest.raises(errors.Failed, match="vg0 on alice has 51200 MiB free"):
-        disk.capacity(Machine("alice"), "vg0:1T")
+        disk.capacity(alice, "vg0:1T")
 
 
-class WithDisks:
-    """A machine with a given output of lsblk, and given udev links to its disks."""
-
-    def __init__(self, devices, links):
-        self._devices, self._links = devices, links
-
-    def query(self, script):
-        return json.dumps({"blockdevices": self._devices}) if "lsblk" in script else self._links
+def with_disks(devices, links):
+    """Return a machine with a given output of lsblk, and given udev links to its disks."""
+    names = sorted(links)
+    outputs = {
+        "lsblk": json.dumps({"blockdevices": devices}),
+        f"readlink -m {disk.BY_ID}/{names[0]}": "\n".join(links[name] for name in names),
+        f"sh {disk.BY_ID}": "".join(f"/{name}/" for name in names),
+    }
+    return ScriptedNode("alice", outputs)
 
 
 def disk_of(name, wwn, *, mounted=None, children=()):
-    return {"name": name, "kname": name, "type": "disk", "wwn": wwn, "serial": None,
-            "mountpoint": mounted, "size": "2T", "children": list(children)}
+    return {
+        "name": name,
+        "kname": name,
+        "type": "disk",
+        "wwn": wwn,
+        "serial": None,
+        "mountpoint": mounted,
+        "size": "2T",
+        "children": list(children),
+    }
 
 
 def test_san_disk_is_proposed_by_its_common_name():
-    links = "/dev/disk/by-id/wwn-0x5 {}\n/dev/disk/by-id/scsi-35 {}\n/dev/disk/by-id/x /dev/sda"
-    alice = WithDisks([disk_of("/dev/sda", "0x1", mounted="/"), disk_of("/dev/sdb", "0x5")],
-                      links.format("/dev/sdb", "/dev/sdb"))
-    bob = WithDisks([disk_of("/dev/sda", "0x1"), disk_of("/dev/sdc", "0x5")],
-                    links.format("/dev/sdc", "/dev/sdc"))
+    alice = with_disks(
+        [disk_of("/dev/sda", "0x1", mounted="/"), disk_of("/dev/sdb", "0x5")],
+        {"wwn-0x5": "/dev/sdb", "scsi-35": "/dev/sdb", "x": "/dev/sda"},
+    )
+    bob = with_disks(
+        [disk_of("/dev/sda", "0x1"), disk_of("/dev/sdc", "0x5")],
+        {"wwn-0x5": "/dev/sdc", "scsi-35": "/dev/sdc", "x": "/dev/sda"},
+    )
     assert disk.shared_disks([alice, bob]) == {"/dev/disk/by-id/scsi-35": "2T"}
 
 
 def test_multipath_device_is_proposed_instead_of_its_paths():
-    multipath = {"name": "/dev/mapper/mail", "kname": "/dev/dm-0", "type": "mpath",
-                 "mountpoint": None,
-                 "size": "2T"}
-    host = WithDisks([disk_of(name, "0x5", children=[multipath])
-                      for name in ("/dev/sdb", "/dev/sdc")],
-                     "/dev/disk/by-id/wwn-0x5 /dev/dm-0")
+    multipath = {
+        "name": "/dev/mapper/mail",
+        "kname": "/dev/dm-0",
+        "type": "mpath",
+        "mountpoint": None,
+        "size": "2T",
+    }
+    host = with_disks(
+        [disk_of(name, "0x5", children=[multipath]) for name in ("/dev/sdb", "/dev/sdc")],
+        {"wwn-0x5": "/dev/dm-0"},
+    )
     assert disk.shared_disks([host, host]) == {"/dev/mapper/mail": "2T"}
 
 
 @pytest.mark.parametrize("wwn", [None, "0x0000000000000000", "nvme.1b36-6d61696c-51454d55-01"])
 def test_local_disks_with_one_serial_number_are_not_proposed_as_shared(wwn):
-    host = WithDisks([{**disk_of("/dev/sdb", wwn), "serial": "drive-scsi1"}],
-                     "/dev/disk/by-id/scsi-1 /dev/sdb")
+    host = with_disks(
+        [{**disk_of("/dev/sdb", wwn), "serial": "drive-scsi1"}], {"scsi-1": "/dev/sdb"}
+    )
     assert disk.shared_disks([host, host]) == {}
     assert disk.lookalike_disks([host, host]) == {"/dev/disk/by-id/scsi-1": "2T"}
 
 
 def choose_unattended(outputs, **answers):
-    hosts = [ScriptedNode(name, {**outputs, "blockdev": str(1 << 30), "readlink": "",
-                                 "read": (0, 0, False)}) for name in ("alice", "bob")]
+    hosts = [
+        ScriptedNode(
+            name, {**outputs, "blockdev": str(1 << 30), "readlink": "", "read": (0, 0, False)}
+        )
+        for name in ("alice", "bob")
+    ]
     return disk_questions.DiskQuestions(
         terminal.standard(), questions.Questions(FakeMachine(), answers), hosts, [None], ""
     ).choose(hosts[0], "dovecot", ["/home"], [], reuse=False)
@@ -205,8 +217,10 @@ def test_disk_with_only_a_serial_number_is_never_the_default(monkeypatch):
 
 
 def test_encryption_is_not_dropped_without_a_yes():
-    luks = {"describe": [("/home", "/dev/mapper/home", False, [])],
-            "TYPE /dev/mapper/": "lvm\ncrypt\npart\ndisk"}
+    luks = {
+        "describe": [("/home", "/dev/mapper/home", False, [])],
+        "TYPE /dev/mapper/": "lvm\ncrypt\npart\ndisk",
+    }
     with pytest.raises(errors.Failed, match="/home is on an encrypted disk.*'unencrypted: yes'"):
         choose_unattended(luks, disk="/dev/san")
     assert choose_unattended(luks, disk="/dev/san", unencrypted="yes")
@@ -215,8 +229,11 @@ def test_encryption_is_not_dropped_without_a_yes():
 
 def test_lost_quotas_and_mount_options_are_reported(capsys):
     machine = FakeMachine()
-    machine.files.put(mounts.TABLE, b"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n"
-                      b"2 1 8:2 / /home/a rw,nosuid - ext4 /dev/sda2 rw,usrjquota=aquota.user\n")
+    machine.files.put(
+        mounts.TABLE,
+        b"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n"
+        b"2 1 8:2 / /home/a rw,nosuid - ext4 /dev/sda2 rw,usrjquota=aquota.user\n",
+    )
     choose_unattended({"describe": source_mounts.describe(machine, ["/home"], [])}, disk="/dev/san")
     output = " ".join("".join(capsys.readouterr()).split())
     assert "/home/a loses the mount option nosuid" in output

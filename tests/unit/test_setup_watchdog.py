@@ -102,7 +102,9 @@ def test_watchdog_alone_is_refused_for_vms_on_a_shared_disk(capsys):
     ("watchdog: disk", {}, "sbd-disk: the answer is missing"),
     ("watchdog: disk\nsbd-disk: /dev/sdb", {}, "can change after a reboot"),
     ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"MAJ:MIN": "8:16"}, "is the mail disk"),
-    ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"blkid -p -o": "xfs"}, "/dev/mapper/b holds xfs")])
+    ("watchdog: disk\nsbd-disk: /dev/mapper/b",
+     {"blkid -p -o": "TYPE=xfs", "noload": errors.Failed("wrong fs type")},
+     "/dev/mapper/b holds xfs")])
 def test_refusals(answers, outputs, refusal):
     with pytest.raises(errors.Failed, match=refusal):
         questions_for(answers, **outputs).choose()

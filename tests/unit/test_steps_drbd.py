@@ -7,9 +7,11 @@ import re
 from ipaddress import IPv4Interface, IPv4Network
 
 import pytest
+from scripted_node import ScriptedNode
 
 from mailha.common import errors
 from mailha.node.drbd import parse
+from mailha.pair.node import ProgramResult
 from mailha.site.model import backing_disks
 from mailha.steps import drbd
 from mailha.steps.corosync import CommonNetwork, NetworkCard
@@ -19,20 +21,18 @@ LINK = CommonNetwork(IPv4Network("192.0.2.0/24"), tuple(
 DISKS = {"alice": ["/dev/sdb"], "bob": ["/dev/sdb"]}
 
 
-class Machine:
+class Machine(ScriptedNode):
     """A machine with fixed replies.
 
     code: the version of the kernel's DRBD. speed: of its network card. seconds: to read 64 MiB.
     """
 
     def __init__(self, name, code="0x08040b", *, speed="1000", seconds="0.1"):
-        self.name = name
-        self._answers = {"command -v drbdadm": "/usr/sbin/drbdadm",
-                         "--version": f"DRBD_KERNEL_VERSION_CODE={code}", "/speed": speed,
-                         "dd if=": f"67108864 bytes (67 MB, 64 MiB) copied, {seconds} s, 1 MB/s"}
+        super().__init__(name, {"--version": f"DRBD_KERNEL_VERSION_CODE={code}", "/speed": speed})
+        self._summary = f"67108864 bytes (67 MB, 64 MiB) copied, {seconds} s, 1 MB/s"
 
-    def query(self, script):
-        return next((output for part, output in self._answers.items() if part in script), "")
+    def attempt(self, argv, **options):
+        return ProgramResult(0, "", self._summary) if argv[0] == "dd" else super().attempt(argv)
 
 
 @pytest.mark.parametrize("codes, error", [

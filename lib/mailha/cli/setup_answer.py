@@ -48,6 +48,7 @@ MODULES = {
     "replace": "mailha.tasks.replace.plan",
     "rpm": "mailha.steps.rpm",
     "senders": "mailha.site.senders",
+    "single": "mailha.tasks.setup.steps.single",
     "skeleton": "mailha.steps.skeleton",
     "source_mounts": "mailha.site.source_mounts",
     "survey": "mailha.site.survey",

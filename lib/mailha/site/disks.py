@@ -5,13 +5,15 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 from typing import Any, NamedTuple
 
 from mailha.common import errors
 from mailha.pair.node import Node
 
-LVM_OPTIONS = "--noheadings --nosuffix --units b"
+LVM_OPTIONS = ("--noheadings", "--nosuffix", "--units", "b")
+
+DRBD_NOT_CONFIGURED = (1, 10)
+"""The exit codes of drbdadm if a machine has no valid configuration of a resource."""
 
 
 class BlockDevice(NamedTuple):
@@ -93,37 +95,45 @@ def path_of(device: str) -> str:
     return f"/dev/disk/by-{tag[1].lower()}/{tag[2]}" if tag else device
 
 
+def probe(node: Node, path: str, *options: str) -> str:
+    """Return what blkid reads from a disk itself, or "" if it recognises nothing."""
+    # 2: no signature, or no readable disk, as on a DRBD secondary. 8: conflicting signatures.
+    return node.run(["blkid", "-p", *options, path], accept=(0, 2, 8))
+
+
+def probe_tag(node: Node, path: str, tag: str) -> str:
+    """Return the LABEL or the UUID of a disk's file system, or "" if it has none."""
+    return probe(node, path, "-s", tag, "-o", "value")
+
+
 def device(node: Node, path: str, *, rescan: bool = False) -> BlockDevice:
     """Return a block device. Raises errors.Failed.
 
     rescan: first make the kernel read the size of each SCSI disk below it again.
     """
-    lsblk = f"lsblk --inverse {shlex.quote(path)}"
-    script = (
-        f"""for name in $({lsblk} --noheadings --list --output KNAME); do
-    file=/sys/class/block/$name/device/rescan
-    [ ! -e $file ] || echo 1 >$file || :
-done
-"""
-        if rescan
-        else ""
+    if rescan:
+        _rescan(node, path)
+    output = node.run(
+        ["lsblk", "--inverse", path, "--json", "--bytes", "--paths", "--output", "NAME,TYPE,SIZE"]
     )
-    output = node.run(f"{script}{lsblk} --json --bytes --paths --output NAME,TYPE,SIZE")
-
-    def to_device(row: dict[str, Any]) -> BlockDevice:
-        return BlockDevice(
-            row["name"],
-            row["type"],
-            int(row["size"] or 0),
-            [to_device(parent) for parent in row.get("children", [])],
-        )
-
     rows = json.loads(output or "{}").get("blockdevices")
     if not rows:
         raise errors.Failed(
             f"the disk {path} does not exist on {node.name}", remedy="'mailha check' shows why"
         )
-    return to_device(rows[0])._replace(name=path)
+    return _to_device(rows[0])._replace(name=path)
+
+
+def _to_device(row: dict[str, Any]) -> BlockDevice:
+    parents = [_to_device(parent) for parent in row.get("children", [])]
+    return BlockDevice(row["name"], row["type"], int(row["size"] or 0), parents)
+
+
+def _rescan(node: Node, path: str) -> None:
+    names = node.run(["lsblk", "--inverse", path, "--noheadings", "--list", "--output", "KNAME"])
+    triggers = [f"/sys/class/block/{name}/device/rescan" for name in names.split()]
+    # Only SCSI disks have this file, and a dead path rejects the write. tee still writes the rest.
+    node.run(["tee", *triggers], stdin="1\n", accept=(0, 1))
 
 
 def volume_group(node: Node, volume: BlockDevice) -> VolumeGroup | None:
@@ -134,46 +144,42 @@ def volume_group(node: Node, volume: BlockDevice) -> VolumeGroup | None:
     """
     if volume.kind != "lvm":
         return None
-    segments = [
-        line.split()
-        for line in node.run(
-            f"lvs {LVM_OPTIONS} --options segtype,vg_name,vg_extent_size,vg_free "
-            f"{shlex.quote(volume.name)}"
-        ).splitlines()
-    ]
+    segments = _lvm_report(node, "lvs", "segtype,vg_name,vg_extent_size,vg_free", volume.name)
     if {segment[0] for segment in segments} != {"linear"}:
         return None
     name, extent, free = segments[0][1], int(segments[0][2]), int(segments[0][3])
+    rows = _lvm_report(node, "pvs", "pv_name,pe_start,pv_size", "--select", f"vg_name={name}")
     members = []
-    for path, start, used in map(
-        str.split,
-        node.run(
-            f"pvs {LVM_OPTIONS} --options pv_name,pe_start,pv_size --select vg_name={name}"
-        ).splitlines(),
-    ):
+    for path, start, used in rows:
         disk = device(node, path, rescan=True)
         unused = (disk.limit - int(start)) // extent * extent - int(used)
         members.append(PhysicalVolume(disk, max(0, unused)))
     return VolumeGroup(name, extent, free, members)
 
 
+def _lvm_report(node: Node, program: str, columns: str, *selection: str) -> list[list[str]]:
+    """Return the rows that lvs or pvs prints, with sizes in bytes."""
+    output = node.run([program, *LVM_OPTIONS, "--options", columns, *selection])
+    return [line.split() for line in output.splitlines()]
+
+
 def drbd_volume(node: Node, path: str) -> DrbdVolume | None:
     """Return the DRBD volume at a path, or None for any other device. Raises errors.Failed."""
-    words = node.run(f"""device=$(readlink -m {shlex.quote(path)}); minor=${{device#/dev/drbd}}
-case $minor in [0-9]*) ;; *) exit 0 ;; esac
-for resource in $(drbdadm sh-resources); do
-    drbdadm sh-minor $resource | grep -qx $minor || continue
-    echo $minor; echo $resource; drbdadm sh-ll-dev minor-$minor
-done""").splitlines()
-    return DrbdVolume(int(words[0]), words[1], words[2]) if words else None
+    minor = node.run(["readlink", "-m", path]).removeprefix("/dev/drbd")
+    if not minor.isdigit():
+        return None
+    for resource in node.run(["drbdadm", "sh-resources"]).split():
+        minors = node.run(["drbdadm", "sh-minor", resource], accept=(0, *DRBD_NOT_CONFIGURED))
+        if minor in minors.split():
+            backing = node.run(["drbdadm", "sh-ll-dev", f"minor-{minor}"])
+            return DrbdVolume(int(minor), resource, backing.partition("\n")[0])
+    return None
 
 
 def file_system(node: Node, place: str) -> FileSystem | None:
     """Return the file system that is mounted at a directory, if any. Raises errors.Failed."""
-    mounted = node.query(
-        "findmnt --noheadings --first-only --nofsroot --output SOURCE,FSTYPE "
-        f"--mountpoint {shlex.quote(place)}"
-    ).split()
+    findmnt = ["findmnt", "--noheadings", "--first-only", "--nofsroot", "--output", "SOURCE,FSTYPE"]
+    mounted = node.run([*findmnt, "--mountpoint", place], accept=(0, 1)).split()  # 1: not mounted
     if not mounted:
         return None
     source, kind = mounted
@@ -181,13 +187,13 @@ def file_system(node: Node, place: str) -> FileSystem | None:
     if kind in ("ext3", "ext4"):
         numbers = re.search(
             r"^Block count: +(\d+).*^Block size: +(\d+)",
-            node.run(f"dumpe2fs -h {shlex.quote(source)}"),
+            node.run(["dumpe2fs", "-h", source]),
             re.MULTILINE | re.DOTALL,
         )
     elif kind == "xfs":
         numbers = re.search(
             r"^data += +bsize=(\d+) +blocks=(\d+)",
-            node.run(f"xfs_growfs -n {shlex.quote(place)}"),
+            node.run(["xfs_growfs", "-n", place]),
             re.MULTILINE,
         )
     return FileSystem(source, kind, int(numbers[1]) * int(numbers[2]) if numbers else 0)

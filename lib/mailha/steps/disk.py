@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
+import secrets
 from typing import Any, Callable, Collection, Iterator, Sequence
 
 from mailha.common import errors
-from mailha.pair.node import TIMEOUT, Node
+from mailha.pair.node import NO_SUCH_PROGRAM, TIMEOUT, Node, shell
+from mailha.site.disks import LVM_OPTIONS, probe, probe_tag
 from mailha.steps import blocks, proofs
 from mailha.steps.data import MOVED
 
@@ -34,6 +35,29 @@ SCAN_SECONDS = 30.0
 
 MIN_SIZE = 100 << 20
 """The minimum size of a proposed partition, in bytes. Smaller ones are boot partitions."""
+
+BY_ID = "/dev/disk/by-id"
+
+MARK_SIZE = 4096
+"""The size of the write test, in bytes: one sector of any disk."""
+
+LSBLK_ANSWERS = (0, 1, 32)
+"""lsblk exits with 1 without sysfs, and with 32 for a name without a device, such as /dev/root."""
+
+VGS_ANSWERS = (0, 5, NO_SUCH_PROGRAM)
+"""vgs exits with 5 if a volume group is missing or inaccessible. LVM need not be installed."""
+
+LIST_FILES = r"""disk=$1 top=$2 mark=$3
+mkdir -p "$top"; mount -t ext4 -o ro,noload "$disk" "$top"
+trap 'umount "$top"; rmdir "$top"' EXIT
+[ ! -e "$top/$mark" ] || cat "$top/$mark"
+echo files:
+find "$top" -mindepth 1 -maxdepth 1 ! \( -name lost+found -empty \) -printf '%f\n' | head -n 5
+"""
+"""This is one script, so that the disk is unmounted even if the connection drops.
+
+Without noload, even a read-only mount would replay the journal.
+"""
 
 
 def shared_disks(hosts: Sequence[Node]) -> dict[str, str]:
@@ -62,30 +86,38 @@ def _matching_disks(
 
     The key is a name that is the same on all machines: /dev/sdb may be /dev/sdc on the other one.
     """
-    by_host = []
-    for host in hosts:
-        output = host.query(
-            "lsblk --json --paths --output NAME,KNAME,TYPE,WWN,SERIAL,MOUNTPOINT,SIZE"
-        )
-        links = _persistent_names(host)
-        free = {}
-        for row in json.loads(output).get("blockdevices", []) if output else []:
-            serial = identify(row)
-            if serial and not _in_use(row):
-                # A disk with several paths can be used only through its multipath device.
-                device = next(
-                    (child for child in row.get("children", []) if child["type"] == "mpath"), row
-                )
-                free[serial] = (device["size"], {*links.get(device["kname"], ())})
-                if device is not row:
-                    free[serial][1].add(device["name"])
-        by_host.append(free)
+    first, *others = [_unused_disks(host, identify) for host in hosts]
     disks = {}
-    for serial, (size, names) in by_host[0].items():
-        common = names.intersection(*(unused.get(serial, ("", ()))[1] for unused in by_host[1:]))
-        if common:
-            disks[min(common, key=lambda name: (len(name), name))] = size
+    for identifier, (size, names) in first.items():
+        if not all(identifier in unused for unused in others):
+            continue
+        for unused in others:
+            _, other_names = unused[identifier]
+            names &= other_names
+        if names:
+            disks[min(sorted(names), key=len)] = size
     return disks
+
+
+def _unused_disks(
+    host: Node, identify: Callable[[dict[str, Any]], str]
+) -> dict[str, tuple[str, set[str]]]:
+    """Return the size and the persistent names of each unmounted disk, by its identifier."""
+    rows = _lsblk(host, "--output", "NAME,KNAME,TYPE,WWN,SERIAL,MOUNTPOINT,SIZE")
+    links = _persistent_names(host)
+    unused = {}
+    for row in rows:
+        identifier = identify(row)
+        if not identifier or _in_use(row):
+            continue
+        # A disk with several paths can be used only through its multipath device.
+        maps = [child for child in row.get("children", []) if child["type"] == "mpath"]
+        usable = maps[0] if maps else row
+        names = set(links.get(usable["kname"], ()))
+        if maps:
+            names.add(usable["name"])
+        unused[identifier] = (usable["size"], names)
+    return unused
 
 
 def free_disks(host: Node, shared: Collection[str] = ()) -> dict[str, str]:
@@ -96,58 +128,50 @@ def free_disks(host: Node, shared: Collection[str] = ()) -> dict[str, str]:
 
     shared: the disks that both machines see, which are left out.
     """
-    output = host.query(
-        "lsblk --json --bytes --paths --output NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO"
-    )
-    shared_names = host.query(
-        "\n".join(f"readlink -f {shlex.quote(name)}" for name in shared)
-    ).splitlines()
+    rows = _lsblk(host, "--bytes", "--output", "NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO")
+    shared_devices = _resolve(host, shared)
     links = _persistent_names(host)
-    candidates = []
-    for row in _leaves(json.loads(output).get("blockdevices", []) if output else []):
-        if (
-            row["type"] not in ("loop", "rom")
-            and not row["fstype"]
-            and not row["mountpoint"]
-            and int(row["size"]) >= MIN_SIZE
-            and str(row["ro"]).lower() in ("0", "false")
-            and row["kname"] not in shared_names
-            and not row["name"].startswith("/dev/zram")
-        ):
-            # Prefer a persistent name, because after a restart /dev/sdb may be a different disk.
-            names = links.get(row["kname"], []) if row["type"] in ("disk", "part") else []
+    free = {}
+    for row in sorted(filter(_is_free, _leaves(rows)), key=lambda row: -int(row["size"])):
+        # Prefer a persistent name, because after a restart /dev/sdb may be a different disk.
+        names = links.get(row["kname"], []) if row["type"] in ("disk", "part") else []
+        name = min(names, key=len, default=row["name"])
+        # In a container, lsblk lists the host's disks although their device files do not exist.
+        if row["kname"] not in shared_devices and exists(host, name):
             kind = {"disk": "disk", "part": "partition", "lvm": "volume"}.get(row["type"], "RAID")
-            candidates.append(
-                (
-                    int(row["size"]),
-                    min(names, key=len, default=row["name"]),
-                    f"{kind} {row['name']}",
-                )
-            )
-    # In a container, lsblk lists the host's disks although their device files do not exist.
-    existing = host.query(
-        "\n".join(
-            f"[ ! -b {shlex.quote(name)} ] || echo {shlex.quote(name)}" for _, name, _ in candidates
-        )
-    ).splitlines()
-    candidates = [candidate for candidate in candidates if candidate[1] in existing]
-    groups = [
-        (room, name, "free in this volume group, in which setup creates a volume")
-        for name, room in volume_groups(host).items()
-        if room >= MIN_SIZE
-    ]
-    return {
-        name: f"{size / (1 << 30):.1f} GiB, {kind}"
-        for size, name, kind in [*sorted(candidates, key=lambda candidate: -candidate[0]), *groups]
-    }
+            free[name] = f"{_gib(int(row['size']))}, {kind} {row['name']}"
+    for name, room in volume_groups(host).items():
+        if room >= MIN_SIZE:
+            free[name] = f"{_gib(room)}, free in this volume group, in which setup creates a volume"
+    return free
+
+
+def _is_free(row: dict[str, Any]) -> bool:
+    """Return True if lsblk shows a writable disk of a useful size, without a file system."""
+    return (
+        row["type"] not in ("loop", "rom")
+        and not row["fstype"]
+        and not row["mountpoint"]
+        and int(row["size"]) >= MIN_SIZE
+        and str(row["ro"]).lower() in ("0", "false")
+        and not row["name"].startswith("/dev/zram")
+    )
+
+
+def _gib(size: int) -> str:
+    return f"{size / (1 << 30):.1f} GiB"
 
 
 def volume_groups(host: Node) -> dict[str, int]:
     """Return the volume groups of a machine, each with its free bytes."""
-    lines = host.query(
-        "vgs --noheadings --nosuffix --units b --options vg_name,vg_free 2>/dev/null"
-    )
+    lines = host.run(["vgs", *LVM_OPTIONS, "--options", "vg_name,vg_free"], accept=VGS_ANSWERS)
     return {name: int(room) for name, room in map(str.split, lines.splitlines())}
+
+
+def _lsblk(host: Node, *options: str) -> list[dict[str, Any]]:
+    """Return the tree of a machine's block devices."""
+    output = host.run(["lsblk", "--json", "--paths", *options], accept=LSBLK_ANSWERS)
+    return list(json.loads(output or "{}").get("blockdevices", []))
 
 
 def _leaves(devices: Sequence[dict[str, Any]]) -> Iterator[dict[str, Any]]:
@@ -161,22 +185,20 @@ def _leaves(devices: Sequence[dict[str, Any]]) -> Iterator[dict[str, Any]]:
 
 def _persistent_names(host: Node) -> dict[str, list[str]]:
     """Return the persistent names in /dev/disk/by-id of each device."""
+    paths = [f"{BY_ID}/{name}" for name in host.names(BY_ID)]
     links: dict[str, list[str]] = {}
-    for line in host.query(
-        "cd /dev/disk/by-id && for each in *; do echo $PWD/$each $(readlink -f $each); done"
-    ).splitlines():
-        link, name = line.split()
-        links.setdefault(name, []).append(link)
+    for path, target in zip(paths, _resolve(host, paths)):
+        links.setdefault(target, []).append(path)
     return links
 
 
-def _in_use(device: dict[str, object]) -> bool:
-    children = device.get("children")
-    return (
-        bool(device.get("mountpoint"))
-        or isinstance(children, list)
-        and any(_in_use(child) for child in children)
-    )
+def _resolve(host: Node, paths: Collection[str]) -> list[str]:
+    """Return the device to which each path leads."""
+    return host.run(["readlink", "-m", *paths]).splitlines() if paths else []
+
+
+def _in_use(row: dict[str, Any]) -> bool:
+    return bool(row.get("mountpoint")) or any(map(_in_use, row.get("children", [])))
 
 
 def device(answer: str) -> str:
@@ -186,23 +208,24 @@ def device(answer: str) -> str:
 
 def exists(host: Node, disk: str) -> bool:
     """Return True if the disk exists on the machine."""
-    return host.test(f"[ -b {shlex.quote(disk)} ]")
+    return host.succeeds(["test", "-b", disk])
+
+
+def _missing_disk_error(host: Node, disk: str) -> errors.Failed:
+    return errors.Failed(
+        f"the disk {disk} does not exist on {host.name}",
+        remedy=f"connect it, or use a name that is the same on both nodes, such as one in {BY_ID}",
+    )
 
 
 def capacity(host: Node, answer: str) -> int:
     """Return the size in bytes of the disk that an answer names. Raises errors.Failed."""
-    quoted = shlex.quote(device(answer))
-    size = host.query(f"[ -b {quoted} ] && blockdev --getsize64 {quoted}")
-    if size:
-        return int(size)
+    if exists(host, device(answer)):
+        return int(host.run(["blockdev", "--getsize64", device(answer)]))
     group, _, size_text = answer.partition(":")
     free = volume_groups(host).get(group)
     if answer.startswith("/") or free is None:
-        raise errors.Failed(
-            f"the disk {answer} does not exist on {host.name}",
-            remedy="connect it, or use a name that is the same on both nodes, "
-            "such as one in /dev/disk/by-id",
-        )
+        raise _missing_disk_error(host, answer)
     units = {"M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
     if size_text and not (size_text[:-1].isdigit() and size_text[-1].upper() in units):
         raise errors.Failed(
@@ -219,20 +242,16 @@ def capacity(host: Node, answer: str) -> int:
 
 def is_encrypted(host: Node, answer: str) -> bool:
     """Return True if dm-crypt is below a device, or below all disks of a volume group."""
-    devices = (
-        [answer]
-        if answer.startswith("/")
-        else host.query(
-            f"vgs --noheadings --options pv_name {shlex.quote(answer.partition(':')[0])}"
-        ).split()
-    )
-    return bool(devices) and all(
-        "crypt"
-        in host.query(
-            f"lsblk --inverse --list --noheadings --output TYPE {shlex.quote(name)}"
-        ).split()
-        for name in devices
-    )
+    if answer.startswith("/"):
+        return _is_on_dm_crypt(host, answer)
+    command = ["vgs", "--noheadings", "--options", "pv_name", answer.partition(":")[0]]
+    members = host.run(command, accept=VGS_ANSWERS).split()
+    return bool(members) and all(_is_on_dm_crypt(host, member) for member in members)
+
+
+def _is_on_dm_crypt(host: Node, disk: str) -> bool:
+    command = ["lsblk", "--inverse", "--list", "--noheadings", "--output", "TYPE", disk]
+    return "crypt" in host.run(command, accept=LSBLK_ANSWERS).split()
 
 
 def make_volume(host: Node, answer: str, size: int) -> None:
@@ -240,25 +259,23 @@ def make_volume(host: Node, answer: str, size: int) -> None:
 
     size: in bytes.
     """
-    group = shlex.quote(answer.partition(":")[0])
+    group = answer.partition(":")[0]
     if not exists(host, device(answer)):
-        host.run(f"lvcreate --yes --wipesignatures y --size {size >> 20}m --name {VOLUME} {group}")
+        options = ["--yes", "--wipesignatures", "y", "--size", f"{size >> 20}m", "--name", VOLUME]
+        host.run(["lvcreate", *options, group])
         allow_erasing(host, device(answer))  # free extents hold the remains of deleted volumes
 
 
 def require_free(hosts: Sequence[Node], disk: str) -> None:
     """Raise errors.Failed if a disk is missing or mounted on one of the machines."""
-    quoted = shlex.quote(disk)
     for host in hosts:
         if not exists(host, disk):
-            raise errors.Failed(
-                f"the disk {disk} does not exist on {host.name}",
-                remedy="connect it, or use a name that is the same on both nodes, "
-                "such as one in /dev/disk/by-id",
-            )
-        # A run that was killed may have left its mount behind.
-        host.query(f"mountpoint -q {MOUNT_POINT} && umount {MOUNT_POINT}")
-        where = host.query(f"findmnt --noheadings --output TARGET --source {quoted}")
+            raise _missing_disk_error(host, disk)
+        # A run that was killed may have left its mount behind. If it is busy, findmnt reports it.
+        if host.succeeds(["mountpoint", "-q", MOUNT_POINT]):
+            host.attempt(["umount", MOUNT_POINT])
+        command = ["findmnt", "--noheadings", "--output", "TARGET", "--source", disk]
+        where = host.run(command, accept=(0, 1))  # 1: not mounted
         if where:
             raise errors.Failed(
                 f"{disk} is mounted on {host.name} at {where.splitlines()[0]}",
@@ -268,7 +285,8 @@ def require_free(hosts: Sequence[Node], disk: str) -> None:
 
 def signature(host: Node, disk: str) -> str:
     """Return the type of a disk's file system or partition table, or "" if it has none."""
-    return host.query(f"blkid -p -o export {shlex.quote(disk)} | sed -n 's/^\\(PT\\)\\?TYPE=//p'")
+    match = re.search(r"^(?:PT)?TYPE=(.*)", probe(host, disk, "-o", "export"), re.MULTILINE)
+    return match[1] if match else ""
 
 
 def describe_contents(host: Node, disk: str, setup_id: str, seconds: float = 0) -> str:
@@ -279,44 +297,40 @@ def describe_contents(host: Node, disk: str, setup_id: str, seconds: float = 0) 
     setup_id: the id that distinguishes this setup from earlier ones.
     seconds: how long to read a disk that has no signature. With 0, only samples are read.
     """
-    quoted = shlex.quote(disk)
-    label = host.query(f"blkid -p -s LABEL -o value {quoted}")
     kind = signature(host, disk)
     if not kind:
-        scan = blocks.BlockScan(
-            *host.call(blocks.read, path=disk, seconds=seconds, timeout=seconds + TIMEOUT)
-        )
-        if scan.has_data:
-            return "data of an unknown kind"
-        if seconds and scan.read < scan.size:
-            return (
-                f"only zeros in the first {scan.read >> 30} of {scan.size >> 30} GiB and in "
-                "samples across the disk; the rest was not read"
-            )
-        return ""
-    # Without noload, even a read-only mount would replay the journal.
-    files = host.query(
-        f"mkdir -p {MOUNT_POINT}; "
-        f"mount -t ext4 -o ro,noload {quoted} {MOUNT_POINT}\n"
-        f"trap 'umount {MOUNT_POINT}; rmdir {MOUNT_POINT}' EXIT\n"
-        f"[ ! -e {MOUNT_POINT}/{MOVED} ] || cat {MOUNT_POINT}/{MOVED}\n"
-        f"echo files: $(find {MOUNT_POINT} -mindepth 1 -maxdepth 1 "
-        "! \\( -name lost+found -empty \\) -printf '%f\\n' | head -n 5)"
-    )
-    mark, _, names = files.partition("files:")
+        return _describe_blocks(host, disk, seconds)
+    label = probe_tag(host, disk, "LABEL")
+    title = f"{kind} '{label}'" if label else kind
+    listing = host.attempt(shell(LIST_FILES, disk, MOUNT_POINT, MOVED))
+    if listing.code != 0:
+        return title  # it cannot be mounted as ext4, so it never counts as empty
+    mark, _, names = listing.stdout.partition("files:\n")
     if mark.strip() not in ("", setup_id):
         return "mail from an earlier setup"
-    if label == LABEL and files and proofs.owns_file_system(host, disk):
+    if label == LABEL and proofs.owns_file_system(host, disk):
         return LABEL
-    if files == "files:":
-        # A third machine may have it mounted, with its first files only in the journal.
+    if names:
+        return f"{title} with {' '.join(names.split())}"
+    # A third machine may have it mounted, with its first files only in the journal.
+    if "needs_recovery" in host.run(["dumpe2fs", "-h", disk]):
+        return "a file system that is in use or was not unmounted"
+    return ""
+
+
+def _describe_blocks(host: Node, disk: str, seconds: float) -> str:
+    """Describe a disk that has no signature; see describe_contents()."""
+    size, read, has_data = host.call(
+        blocks.read, path=disk, seconds=seconds, timeout=seconds + TIMEOUT
+    )
+    if has_data:
+        return "data of an unknown kind"
+    if seconds and read < size:
         return (
-            "a file system that is in use or was not unmounted"
-            if "needs_recovery" in host.query(f"dumpe2fs -h {quoted}")
-            else ""
+            f"only zeros in the first {read >> 30} of {size >> 30} GiB and in "
+            "samples across the disk; the rest was not read"
         )
-    named = f" '{label}'" if label else ""
-    return f"{kind.splitlines()[0]}{named}" + (f" with{names}" if files else "")
+    return ""
 
 
 def allow_erasing(host: Node, disk: str) -> None:
@@ -343,30 +357,32 @@ def erase(host: Node, disk: str, setup_id: str = "") -> None:
             f"{disk} on {host.name} holds {content}, and was not erased",
             remedy="run the command again; it asks before it erases the disk",
         )
-    quoted = shlex.quote(disk)
-    host.run(
-        f"wipefs --all --quiet {quoted}\n"
-        f"dd if=/dev/zero of={quoted} bs=1M count=1 oflag=direct conv=fsync,notrunc "
-        "status=none"
-    )
+    host.run(["wipefs", "--all", "--quiet", disk])
+    host.run([*_overwrite_command(disk, 1 << 20), "if=/dev/zero"])
     allow_erasing(host, disk)  # for the next run, if this one is interrupted
 
 
 def is_same_disk(hosts: Sequence[Node], disks: Sequence[str]) -> bool:
     """Return True if a write test shows that the disks are one. The first must be erased."""
-    first = shlex.quote(disks[0])
-    written = hosts[0].run(f"""mark=$(mktemp); trap 'rm -f $mark' EXIT
-head -c 4096 /dev/urandom >$mark
-dd if=$mark of={first} bs=4096 count=1 oflag=direct conv=fsync,notrunc status=none
-sha256sum <$mark""")
-    read = [
-        host.run(f"dd if={shlex.quote(disk)} bs=4096 count=1 iflag=direct status=none | sha256sum")
-        for host, disk in zip(hosts[1:], disks[1:])
-    ]
-    hosts[0].run(
-        f"dd if=/dev/zero of={first} bs=4096 count=1 oflag=direct conv=fsync,notrunc status=none"
+    mark = secrets.token_hex(MARK_SIZE // 2)
+    overwrite = _overwrite_command(disks[0], MARK_SIZE)
+    try:
+        hosts[0].run([*overwrite, "iflag=fullblock"], stdin=mark)
+        return all(_read_mark(host, disk) == mark for host, disk in zip(hosts[1:], disks[1:]))
+    finally:
+        hosts[0].run([*overwrite, "if=/dev/zero"])
+
+
+def _overwrite_command(disk: str, size: int) -> list[str]:
+    """Return the dd command that writes the first bytes of a disk, and bypasses the cache."""
+    options = ["count=1", "oflag=direct", "conv=fsync,notrunc", "status=none"]
+    return ["dd", f"of={disk}", f"bs={size}", *options]
+
+
+def _read_mark(host: Node, disk: str) -> str:
+    return host.run(
+        ["dd", f"if={disk}", f"bs={MARK_SIZE}", "count=1", "iflag=direct", "status=none"]
     )
-    return all(digest == written for digest in read)
 
 
 def make_file_system(host: Node, disk: str, *, journal_data: bool) -> None:
@@ -375,10 +391,7 @@ def make_file_system(host: Node, disk: str, *, journal_data: bool) -> None:
     journal_data: True if a power cut must not leave partly written files. This is stored in the
         file system and not given as a mount option: ext4 cannot change the mode on a remount.
     """
-    quoted = shlex.quote(disk)
-    host.run(
-        f"mkfs.ext4 -q -F -L {LABEL} {quoted}"
-        + (f"\ntune2fs -o journal_data {quoted} >&2" if journal_data else ""),
-        timeout=FORMAT_TIMEOUT,
-    )
+    host.run(["mkfs.ext4", "-q", "-F", "-L", LABEL, disk], timeout=FORMAT_TIMEOUT)
+    if journal_data:
+        host.run(["tune2fs", "-o", "journal_data", disk], timeout=FORMAT_TIMEOUT)
     proofs.record(host, proofs.file_system(host, disk))

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import re
 import secrets
-import shlex
 from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.drbd import Mirror, parse
-from mailha.pair.node import Node
+from mailha.pair.node import NO_SUCH_PROGRAM, Node
 from mailha.pair.paths import DIRECTORY, MIRRORED
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
+from mailha.site.disks import DRBD_NOT_CONFIGURED
 from mailha.site.model import backing_disks
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.state import Uncommitted
@@ -54,6 +54,11 @@ MODULE_REMEDY = (
 
 MANUAL = "/usr/share/doc/mailha/docs/drbd.md"
 
+LIST_DISKS = """file=$(mktemp); trap 'rm -f "$file"' EXIT; cat >"$file"
+drbdadm -c "$file" sh-ll-dev "$1"
+"""
+"""Reads a resource file from stdin. The trap removes the copy, which holds the shared secret."""
+
 
 def require_drbd(hosts: Sequence[Node]) -> None:
     """Raise errors.Failed if a machine lacks DRBD, or already has other DRBD resources.
@@ -63,7 +68,7 @@ def require_drbd(hosts: Sequence[Node]) -> None:
     """
     releases = {}
     for host in hosts:
-        if not host.query("command -v drbdadm"):
+        if not host.has_program("drbdadm"):
             raise errors.Failed(
                 f"drbdadm is not installed on {host.name}", remedy=install_hint(host, "drbd-utils")
             )
@@ -72,7 +77,7 @@ def require_drbd(hosts: Sequence[Node]) -> None:
             raise errors.Failed(
                 f"the kernel on {host.name} has no module for DRBD 8.4 or 9", remedy=MODULE_REMEDY
             )
-        others = set(host.query("drbdadm sh-resources 2>/dev/null").split()) - {NAME}
+        others = set(_resources(host)) - {NAME}
         if others:
             raise errors.Failed(
                 f"{host.name} already has the DRBD resource {', '.join(sorted(others))}",
@@ -87,9 +92,16 @@ def require_drbd(hosts: Sequence[Node]) -> None:
         )
 
 
+def _resources(host: Node) -> list[str]:
+    """Return the resources that drbdadm could start on a machine."""
+    answers = (0, *DRBD_NOT_CONFIGURED, NO_SUCH_PROGRAM)
+    return host.run(["drbdadm", "sh-resources"], accept=answers).split()
+
+
 def release(host: Node) -> tuple[int, int]:
     """Return the kernel's DRBD release, such as (8, 4), or (0, 0) if there is none."""
-    output = host.query("modprobe drbd 2>/dev/null || :; drbdadm --version 2>/dev/null")
+    host.attempt(["modprobe", "drbd"])  # without a module, drbdadm reports the release 0
+    output = host.run(["drbdadm", "--version"], accept=(0, NO_SUCH_PROGRAM))
     code = re.search(r"^DRBD_KERNEL_VERSION_CODE=0x0*([0-9a-f]+)", output, re.MULTILINE)
     number = int(code[1], 16) if code else 0
     return number >> 16, number >> 8 & 255
@@ -168,7 +180,7 @@ def resource_text(
     hosts: Sequence[Node], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
 ) -> str:
     """Return the resource file. The secret and the rate of an existing file are kept."""
-    existing = hosts[0].query(f"cat {FILE}")
+    existing = hosts[0].read(FILE) or ""
     secret = re.search(r'shared-secret "(\w+)"', existing)
     rate = re.search(r"c-min-rate (\d+)M", existing)
     return render_resource(
@@ -184,15 +196,13 @@ def resource_text(
 
 def host_name(host: Node) -> str:
     """Return the name under which DRBD 8.4 looks for a machine. It may include the domain."""
-    return host.query("uname -n") or host.name
+    return host.run(["uname", "-n"])
 
 
 def require_no_foreign_resource(host: Node) -> None:
     """Raise errors.Failed if the administrator has a resource or a file of setup's name."""
-    text = host.query(f"cat {FILE}")
-    if not text.startswith(MARKER) and (
-        text or NAME in host.query("drbdadm sh-resources 2>/dev/null").split()
-    ):
+    text = (host.read(FILE) or "").strip()
+    if not text.startswith(MARKER) and (text or NAME in _resources(host)):
         raise errors.Failed(
             f"{host.name} has a DRBD resource '{NAME}' that setup has not created",
             remedy=f"remove it, or configure the cluster by hand: see {MANUAL}",
@@ -201,10 +211,7 @@ def require_no_foreign_resource(host: Node) -> None:
 
 def require_disks(host: Node, resource: str, disks: Sequence[str]) -> None:
     """Raise errors.Failed unless drbdadm reads exactly these disks from a resource's text."""
-    parsed = host.run(
-        f"file=$(mktemp); trap 'rm -f $file' EXIT; cat >$file\ndrbdadm -c $file sh-ll-dev {NAME}",
-        stdin=resource,
-    ).splitlines()
+    parsed = host.script(LIST_DISKS, NAME, stdin=resource).splitlines()
     if parsed != list(disks):
         raise errors.Failed(
             f"drbdadm on {host.name} would use {' '.join(parsed) or 'no disk'}, "
@@ -224,56 +231,72 @@ def with_disks(resource: str, node: str, disks: Sequence[str], name: str = "") -
         maxsplit=1,
         flags=re.MULTILINE,
     )
-    opening = keyword + (name or old_name)
-    names = iter(disks)
-    return (
-        head
-        + opening
-        + re.sub(
-            r'(?<![\w-])disk\s+"?/[^";]+"?',
-            lambda _: f'disk "{next(names)}"',
-            rest,
-            count=len(disks),
-        )
-    )
+    settings = (f'disk "{disk}"' for disk in disks)
+    rest = re.sub(r'(?<![\w-])disk\s+"?/[^";]+"?', lambda _: next(settings), rest, count=len(disks))
+    return head + keyword + (name or old_name) + rest
 
 
 def _measure_resync_rate(
     hosts: Sequence[Node], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
 ) -> int:
     """Return a third of the speed of the slowest link or disk in MiB/s, at most MAX_RATE."""
-    speeds = [3.0 * MAX_RATE]
+    speeds: list[float | None] = [3.0 * MAX_RATE]
     for host, card in zip(hosts, link.cards):
-        # The speed is in Mbit/s. Many virtual interfaces report none.
-        speed = host.query(f"cat /sys/class/net/{card.name}/speed")
-        speeds += [int(speed) / 8] if speed.isdigit() and speed != "0" else []
-        for disk in disks[host.name]:
-            output = host.query(
-                f"dd if={shlex.quote(disk)} of=/dev/null bs=1M count={SAMPLE_MIB} iflag=direct 2>&1"
-            )
-            match = re.search(r"^(\d+) bytes.*, ([\d.e-]+) s,", output, re.MULTILINE)
-            speeds += [int(match[1]) / 2**20 / float(match[2])] if match else []
-    return max(1, int(min(speeds) / 3))
+        speeds.append(_link_speed(host, card.name))
+        speeds.extend(_disk_speed(host, disk) for disk in disks[host.name])
+    slowest = min(speed for speed in speeds if speed is not None)
+    return max(1, int(slowest / 3))
+
+
+def _link_speed(host: Node, interface: str) -> float | None:
+    """Return the speed of an interface in MB/s. Many virtual ones report -1, or fail the read."""
+    megabits = host.run(["cat", f"/sys/class/net/{interface}/speed"], accept=(0, 1))
+    return int(megabits) / 8 if megabits.isdigit() and megabits != "0" else None
+
+
+def _disk_speed(host: Node, disk: str) -> float | None:
+    """Return the read speed of a disk in MiB/s, or None for a volume that does not exist yet."""
+    result = host.attempt(
+        ["dd", f"if={disk}", "of=/dev/null", "bs=1M", f"count={SAMPLE_MIB}", "iflag=direct"]
+    )
+    summary = re.search(r"^(\d+) bytes.*, ([\d.e-]+) s,", result.stderr, re.MULTILINE)
+    if result.code != 0 or summary is None:
+        return None
+    return int(summary[1]) / 2**20 / float(summary[2])
 
 
 def has_metadata(node: Node, disks: Sequence[str]) -> bool:
     """Return True if an earlier run has written DRBD metadata to these disks of a node."""
-    return node.exists(MIRRORED) and backing_disks(node.query(f"cat {MIRRORED}")).get(
-        node.name
-    ) == list(disks)
+    resource = node.read(MIRRORED)
+    return resource is not None and backing_disks(resource).get(node.name) == list(disks)
+
+
+def release_disks(node: Node) -> None:
+    """Take down what an earlier run has started. A missing resource is no error."""
+    node.attempt(["drbdadm", "down", NAME], timeout=METADATA_TIMEOUT)
 
 
 def create_metadata(node: Node, resource: str) -> None:
     """Write the resource file, and the DRBD metadata on empty disks. Raises errors.Failed."""
     node.write(FILE, resource, 0o600)
-    node.run(
-        f"drbdadm down {NAME} 2>/dev/null || :\n"
-        f"drbdadm create-md --force {NAME} >&2\n"
-        f"mkdir -p -m 700 {DIRECTORY}; cp -p {FILE} {MIRRORED}; sync\n"
-        # Pacemaker starts it.
-        "systemctl disable --quiet drbd 2>/dev/null || :",
-        timeout=METADATA_TIMEOUT,
-    )
+    release_disks(node)
+    node.run(["drbdadm", "create-md", "--force", NAME], timeout=METADATA_TIMEOUT)
+    # Pacemaker starts DRBD. Not every distribution has this unit.
+    node.attempt(["systemctl", "disable", "--quiet", "drbd"], timeout=METADATA_TIMEOUT)
+    node.make_directory(DIRECTORY, 0o700)
+    node.write(MIRRORED, resource, 0o600)
+    node.run(["sync"], timeout=METADATA_TIMEOUT)
+
+
+def is_up(node: Node, resource: str = NAME) -> bool:
+    """Return True if a resource is running on a node."""
+    return node.succeeds(["drbdadm", "status", resource])
+
+
+def is_primary(node: Node) -> bool:
+    """Return True if the resource is running on a node as the primary."""
+    result = node.attempt(["drbdadm", "role", NAME])
+    return result.code == 0 and result.stdout.startswith("Primary")
 
 
 def make_primary(node: Node, peer: Node) -> None:
@@ -282,7 +305,8 @@ def make_primary(node: Node, peer: Node) -> None:
     The first call starts the initial synchronisation from that node.
     """
     for member in (node, peer):
-        member.run(f"drbdadm status {NAME} >/dev/null 2>&1 || drbdadm up {NAME} >&2")
+        if not is_up(member):
+            member.run(["drbdadm", "up", NAME])
     mirror = None
 
     def connected() -> bool:
@@ -297,17 +321,19 @@ def make_primary(node: Node, peer: Node) -> None:
             remedy=f"check that the firewall allows TCP {PORT}, and see 'drbdadm "
             f"status {NAME}'; then run 'mailha setup' again",
         )
-    # If neither side has good data, there is nothing that --force could overwrite.
-    is_first = mirror is not None and {*mirror.own, *mirror.peer} == {"Inconsistent"}
-    peer.run(f"drbdadm secondary {NAME} >&2")
-    node.run(f"drbdadm primary {'--force ' if is_first else ''}{NAME} >&2")
+    peer.run(["drbdadm", "secondary", NAME])
+    if mirror is not None and {*mirror.own, *mirror.peer} == {"Inconsistent"}:
+        # Neither side has good data, so there is nothing that --force could overwrite.
+        node.run(["drbdadm", "primary", "--force", NAME])
+    else:
+        node.run(["drbdadm", "primary", NAME])
 
 
 def stop(hosts: Sequence[Node], primary: Node) -> None:
     """Take the resource down, so that Pacemaker can start it. Raises errors.Failed."""
-    primary.run(f"drbdadm secondary {NAME} >&2")
+    primary.run(["drbdadm", "secondary", NAME])
     for host in hosts:
-        host.run(f"drbdadm down {NAME} >&2")
+        host.run(["drbdadm", "down", NAME])
 
 
 def why_behind(host: Node) -> str:
@@ -321,7 +347,10 @@ def why_behind(host: Node) -> str:
 
 def status(host: Node, resource: str = NAME) -> Mirror | None:
     """Return the state of the mirrored disks, or None while the resource is down."""
-    return parse(host.query(f"drbdadm status {shlex.quote(resource)} 2>/dev/null")).get(resource)
+    # No exit code separates a stopped resource from an error: 10 is also a syntax error, 1 an
+    # unknown resource, and 20 a kernel without the module.
+    result = host.attempt(["drbdadm", "status", resource])
+    return parse(result.stdout.strip()).get(resource) if result.code == 0 else None
 
 
 class WaitForMirror(Uncommitted):
@@ -337,7 +366,7 @@ class WaitForMirror(Uncommitted):
         """Wait."""
 
         def is_synchronised() -> bool:
-            self.pair.standby.run(":")  # a dead standby ends the wait
+            self.pair.standby.run(["true"])  # a dead standby ends the wait
             return not why_behind(self.node)
 
         if not wait_until(SYNC_TIMEOUT, is_synchronised):

@@ -52,7 +52,7 @@ def reported(report: Callable[[str], None], describe: Callable[[], str]) -> Iter
 
 def of_apt(node: Node, log: str) -> str:
     """Return how far the last command in a log of apt-get is."""
-    output = node.query(f"cat {log}").rpartition("\n$ ")[2]
+    output = (node.read(log) or "").rpartition("\n$ ")[2]
     summary = re.search(r"(?m)^(\d+ upgraded, .*) \d+ to remove", output)
     if summary is None:
         return ""

@@ -7,10 +7,13 @@ label, a device name or a mount point may later stand for other data.
 
 from __future__ import annotations
 
-import shlex
+import calendar
+import re
+import time
 
 from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY, KEY
+from mailha.site.disks import probe_tag
 from mailha.steps import blocks
 
 PROOFS = f"{DIRECTORY}/proofs"
@@ -21,21 +24,21 @@ READ_TIMEOUT = 300.0
 
 def record(node: Node, subject: str) -> None:
     """Record that the data may be destroyed. subject: the result of one of the functions below."""
-    node.run(f"umask 077; mkdir -p {PROOFS}; touch {_path(subject)}; sync {PROOFS}")
+    node.make_directory(DIRECTORY, 0o700)
+    node.make_directory(PROOFS, 0o700)
+    node.write(f"{PROOFS}/{subject}", "", 0o600)
 
 
 def has(node: Node, subject: str) -> bool:
     """Return True if the data may be destroyed."""
-    return bool(node.query(f"ls {_path(subject)}"))
+    return node.exists(f"{PROOFS}/{subject}")
 
 
 def forget_all(node: Node) -> None:
     """Withdraw all records, because the copies become the valid data."""
-    node.run(f"[ ! -e {PROOFS} ] || {{ rm -r {PROOFS}; sync {DIRECTORY}; }}")
-
-
-def _path(subject: str) -> str:
-    return shlex.quote(f"{PROOFS}/{subject}")
+    if node.exists(PROOFS):
+        node.run(["rm", "-r", PROOFS])
+        node.run(["sync", DIRECTORY])
 
 
 def disk_contents(node: Node, device: str) -> str:
@@ -45,23 +48,30 @@ def disk_contents(node: Node, device: str) -> str:
 
 def file_system(node: Node, device: str) -> str:
     """Identify the file system on a disk, by its UUID."""
-    return "uuid-" + node.query(f"blkid -p -s UUID -o value {shlex.quote(device)}")
+    return "uuid-" + probe_tag(node, device, "UUID")
 
 
 def directory(node: Node, path: str) -> str:
     """Identify a directory, by its inode and the time of its creation."""
-    return "directory-" + node.run(f"stat -c %i-%.9W -- {shlex.quote(path)}")
+    return "directory-" + node.run(["stat", "-c", "%i-%.9W", "--", path])
 
 
 def owns_file_system(node: Node, device: str) -> bool:
     """Return True if the unfinished setup has created a file system, or has found it empty."""
-    # An earlier release kept no record. It formatted between creating its key and its first copy.
-    return has(node, file_system(node, device)) or bool(
-        node.query(f"""\
-created=$(TZ=UTC dumpe2fs -h {shlex.quote(device)} | sed -n 's/^Filesystem created: *//p')
-created=$(date -u -d "${{created:?}}" +%s)
-[ "$(stat -c %Y {KEY})" -le "$created" ]
-[ "$created" -le "$(stat -c %Y {DIRECTORY}/move.log)" ]
-[ ! -e {PROOFS} ]
-echo yes""")
-    )
+    return has(node, file_system(node, device)) or _is_from_earlier_release(node, device)
+
+
+def _is_from_earlier_release(node: Node, device: str) -> bool:
+    """Return True if the unfinished setup of an earlier release has created a file system.
+
+    That release kept no record. It formatted between creating its key and its first copy.
+    """
+    log = f"{DIRECTORY}/move.log"
+    if node.exists(PROOFS) or not node.exists(KEY) or not node.exists(log):
+        return False
+    superblock = node.attempt(["env", "TZ=UTC", "dumpe2fs", "-h", device]).stdout
+    created = re.search(r"^Filesystem created: *(.+)", superblock, re.MULTILINE)
+    if created is None:
+        return False  # it is not ext4
+    earliest, latest = map(int, node.run(["stat", "-c", "%Y", KEY, log]).split())
+    return earliest <= calendar.timegm(time.strptime(created[1])) <= latest

@@ -32,34 +32,35 @@ class CreateMirror(Step):
 
     def apply(self) -> None:
         """Create the logical volumes, erase the disks, and write the metadata."""
-        backing, nodes = self._pair.site.backing, self._pair.nodes
-        peer = next(node for node in nodes if node is not self.node)
+        peer = next(node for node in self._pair.nodes if node is not self.node)
         is_first = not drbd.has_metadata(peer, self._disks(peer))
         drbd.require_no_foreign_resource(self.node)
-        self.node.query(f"drbdadm down {drbd.NAME}")
-        for number, answer in enumerate(backing[self.node.name]):
-            if not answer.startswith("/"):
-                disk.make_volume(
-                    self.node,
-                    answer,
-                    min(disk.capacity(node, backing[node.name][number]) for node in nodes),
-                )
+        drbd.release_disks(self.node)
+        self._create_volumes()
         resource = self._resource()
         drbd.require_disks(self.node, resource, self._disks(self.node))
-        for names in zip(self._disks(self.node), self._disks(peer)):
-            disk.require_free([self.node], names[0])
+        for own_disk, peer_disk in zip(self._disks(self.node), self._disks(peer)):
+            disk.require_free([self.node], own_disk)
             # Erase an empty file system, too, or it would reappear on the mirrored disk.
-            disk.erase(self.node, names[0])
+            disk.erase(self.node, own_disk)
             if (
                 is_first
-                and disk.exists(peer, names[1])
-                and disk.is_same_disk([self.node, peer], names)
+                and disk.exists(peer, peer_disk)
+                and disk.is_same_disk([self.node, peer], [own_disk, peer_disk])
             ):
                 raise errors.Failed(
-                    f"{names[0]} is a shared disk that both machines see",
+                    f"{own_disk} is a shared disk that both machines see",
                     remedy="it does not need DRBD: enter its name as the mail disk",
                 )
         drbd.create_metadata(self.node, resource)
+
+    def _create_volumes(self) -> None:
+        """Create each logical volume with the size for which both nodes have room."""
+        backing, nodes = self._pair.site.backing, self._pair.nodes
+        for number, answer in enumerate(backing[self.node.name]):
+            if not answer.startswith("/"):
+                size = min(disk.capacity(node, backing[node.name][number]) for node in nodes)
+                disk.make_volume(self.node, answer, size)
 
     def _disks(self, node: Node) -> list[str]:
         return [disk.device(answer) for answer in self._pair.site.backing[node.name]]
@@ -76,7 +77,7 @@ class StartMirror(Step):
 
     def done(self) -> bool:
         """Return True if the node is the primary."""
-        return self.node.query(f"drbdadm role {drbd.NAME}").startswith("Primary")
+        return drbd.is_primary(self.node)
 
     def apply(self) -> None:
         """Start DRBD on both nodes."""

@@ -22,9 +22,8 @@ from mailha.site.backup_target import TargetCheck
 from mailha.status.gather import View
 from mailha.steps import transitions
 from mailha.tasks import roles, task
-from mailha.tasks.backup import plan as backup
 from mailha.tasks.backup.backup_result import BackupRecorder
-from mailha.tasks.backup.plan import BackupPlan
+from mailha.tasks.backup.plan import Backup, BackupPlan, plan_backup
 
 DESCRIPTION = """\
 Dump the databases, and run COMMAND with these paths as additional arguments:
@@ -54,16 +53,32 @@ It is high, so that it cannot be mistaken for an exit code of the backup program
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     parser.usage = "%(prog)s [OPTION ...] -- COMMAND [ARGUMENT ...]"
-    parser.add_argument("--stop", action="store_true",
-                        help="stop the services while COMMAND runs; users get no mail meanwhile")
-    parser.add_argument("--no-dump", metavar="NAME", action="append", default=[],
-                        help="do not dump this database (see --dry-run); may be repeated")
-    parser.add_argument("--dry-run", action="store_true",
-                        help="show the plan and the paths, and change nothing")
-    parser.add_argument("--yes", action="store_true",
-                        help="do not ask for confirmation of --stop (asked only on a terminal)")
-    parser.add_argument("program", nargs=argparse.REMAINDER, metavar="COMMAND",
-                        help="the backup program and its arguments")
+    parser.add_argument(
+        "--stop",
+        action="store_true",
+        help="stop the services while COMMAND runs; users get no mail meanwhile",
+    )
+    parser.add_argument(
+        "--no-dump",
+        metavar="NAME",
+        action="append",
+        default=[],
+        help="do not dump this database (see --dry-run); may be repeated",
+    )
+    parser.add_argument(
+        "--dry-run", action="store_true", help="show the plan and the paths, and change nothing"
+    )
+    parser.add_argument(
+        "--yes",
+        action="store_true",
+        help="do not ask for confirmation of --stop (asked only on a terminal)",
+    )
+    parser.add_argument(
+        "program",
+        nargs=argparse.REMAINDER,
+        metavar="COMMAND",
+        help="the backup program and its arguments",
+    )
 
 
 def needs_root(options: argparse.Namespace) -> bool:
@@ -76,7 +91,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     command = main.remainder(options.program)
     # Require the "--", which shows where mailha's options end. In "mailha backup --stop PROGRAM
     # --dry-run", the last option would go to PROGRAM, and the mail service would really stop.
-    if options.program[:1] != ["--"] and command or not command and not options.dry_run:
+    is_complete = options.program[0] == "--" if command else options.dry_run
+    if not is_complete:
         raise Invalid("'-- COMMAND' is missing; see 'mailha backup --help'")
     view = roles.read_view(machine)
     # Unlike os.getcwd(), this works in a directory that has been deleted.
@@ -95,25 +111,33 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     stdout = os.readlink("/proc/self/fd/1")
     if not options.dry_run and backup_programs.is_written_to_stdout(calls, stdout):
         targets.check(stdout)
-        terminal = terminal.without_stdout()        # a line of text would damage the archive
-    terminal.say("Users get no mail while the backup program runs." if options.stop else
-                 "The backup reads the files while they are in use; --stop prevents that.")
+        terminal = terminal.without_stdout()  # a line of text would damage the archive
+    terminal.say(
+        "Users get no mail while the backup program runs."
+        if options.stop
+        else "The backup reads the files while they are in use; --stop prevents that."
+    )
     if options.dry_run:
         _show_plan(terminal, plan, command)
         return 0
-    if options.stop and not options.yes and os.isatty(0) \
-            and not questions.ask_yes_no("begin", task.NO_TERMINAL_REMEDY):
+    if (
+        options.stop
+        and not options.yes
+        and os.isatty(0)
+        and not questions.ask_yes_no("begin", task.NO_TERMINAL_REMEDY)
+    ):
         raise errors.Failed("nothing was changed")
     with recorder.running():
-        code = backup.Backup(machine, plan, terminal.line).run(command, targets.check_process)
+        code = Backup(machine, plan, terminal.line).run(command, targets.check_process)
         ending = f"{command[0]} {describe_exit(code)}"
         recorder.record("" if backup_programs.has_saved(calls, code) else ending)
     if code:
         terminal.error(ending)
     if options.stop:
         terminal.line(f"{plan.node}: start the services")
-        transitions.wait_for(local(machine), plan.stopped,
-                             [member.identifier for member in view.service.members])
+        transitions.wait_for(
+            local(machine), plan.stopped, [member.identifier for member in view.service.members]
+        )
         # Wait for mail flow only if the mail server was running before. If the administrator had
         # stopped it, it stays stopped.
         if view.active:
@@ -121,8 +145,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     return code if code >= 0 else 128 - code
 
 
-def _plan(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
-          ) -> BackupPlan | None:
+def _plan(
+    machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
+) -> BackupPlan | None:
     """Return the plan, or None on the standby. Raises errors.Failed."""
     command = main.remainder(options.program)
     backup_resources = resources(view.situation.cib, view.service.server)
@@ -131,9 +156,11 @@ def _plan(machine: Machine, terminal: Terminal, options: argparse.Namespace, vie
         terminal.say(f"The active node is {node}, so {view.situation.here} makes no backup.")
         return None
     if command and not shutil.which(command[0]):
-        raise errors.Failed(f"cannot find the program '{command[0]}' on {node}",
-                            remedy="install it on both nodes, or specify its full path")
-    plan = backup.plan(machine, view, backup_resources, stop=options.stop)
+        raise errors.Failed(
+            f"cannot find the program '{command[0]}' on {node}",
+            remedy="install it on both nodes, or specify its full path",
+        )
+    plan = plan_backup(machine, view, backup_resources, stop=options.stop)
     return plan._replace(databases=without(plan.databases, options.no_dump, terminal.warn))
 
 

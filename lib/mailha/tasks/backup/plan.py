@@ -32,6 +32,7 @@ from mailha.common import errors
 from mailha.node import mounts, space
 from mailha.node.commands import ENVIRONMENT, describe_exit
 from mailha.node.machine import Machine
+from mailha.pair.node import shell
 from mailha.site import backup
 from mailha.site.backup import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
@@ -87,28 +88,42 @@ class BackupPlan(NamedTuple):
     watched: list[str]
 
 
-def plan(machine: Machine, view: View, resources: backup.BackupResources, *,
-         stop: bool) -> BackupPlan:
+def plan_backup(
+    machine: Machine, view: View, resources: backup.BackupResources, *, stop: bool
+) -> BackupPlan:
     """Return the plan for the node on which the disks are mounted. Raises errors.Failed."""
     situation, site = view.situation, backup.read_site_list(machine)
     status, stopped = situation.status, resources.services if stop else []
     if stop and view.service.server not in stopped:
-        raise errors.Failed(f"stopping '{view.service.server}' would also unmount a disk",
-                            remedy="order the disks before the services, or omit --stop")
+        raise errors.Failed(
+            f"stopping '{view.service.server}' would also unmount a disk",
+            remedy="order the disks before the services, or omit --stop",
+        )
     if unmanaged := [name for name in stopped if name in status.unmanaged]:
-        raise errors.Failed(f"'{unmanaged[0]}' is unmanaged, so Pacemaker would not stop it",
-                            remedy="end the maintenance, or omit --stop")
-    dependents = constraints.closure(stopped, [*constraints.orders(situation.cib),
-                                               *constraints.colocations(situation.cib)])
+        raise errors.Failed(
+            f"'{unmanaged[0]}' is unmanaged, so Pacemaker would not stop it",
+            remedy="end the maintenance, or omit --stop",
+        )
+    dependents = constraints.closure(
+        stopped, [*constraints.orders(situation.cib), *constraints.colocations(situation.cib)]
+    )
     # Watch the resource for the cron jobs as well as the disks. A switchover stops it first, and
     # that stop waits for running jobs. A backup that cron has started must therefore abort at that
     # point, or it would hold up the switchover.
-    watched = [name for name in (*resources.jobs, *(disk.identifier for disk in resources.disks))
-               if name not in dependents and situation.here in status.places.get(name, ())]
+    disks = [disk.identifier for disk in resources.disks]
+    watched = []
+    for name in (*resources.jobs, *disks):
+        if name not in dependents and situation.here in status.places.get(name, ()):
+            watched.append(name)
     points = backup.mount_points(machine, resources.disks, site)
     return BackupPlan(
-        situation.here, sorted(points), backup.paths(machine, resources.members, site, points),
-        backup.databases(machine, resources.members, site), stopped, watched)
+        situation.here,
+        sorted(points),
+        backup.paths(machine, resources.members, site, points),
+        backup.databases(machine, resources.members, site),
+        stopped,
+        watched,
+    )
 
 
 class Backup:
@@ -138,11 +153,15 @@ class Backup:
     @contextlib.contextmanager
     def _deferring_signals(self) -> Iterator[None]:
         """Only note a signal, so that it cannot interrupt the cleanup. The next poll acts on it."""
+
         def record(number: int, frame: FrameType | None) -> None:
             self._is_interrupted = True
 
-        old_handlers = {number: signal.signal(number, record) for number in SIGNALS
-                        if signal.getsignal(number) != signal.SIG_IGN}        # respect nohup
+        old_handlers = {
+            number: signal.signal(number, record)
+            for number in SIGNALS
+            if signal.getsignal(number) != signal.SIG_IGN
+        }  # respect nohup
         try:
             yield
         finally:
@@ -158,8 +177,10 @@ class Backup:
                 except OSError as error:
                     raise errors.Failed(f"cannot open {point}: {error.strerror}") from None
                 if not mounts.is_mountpoint(self._machine, point):
-                    raise errors.Failed(f"{point} is not mounted, so no backup was made",
-                                        remedy="'mailha status' shows the active node")
+                    raise errors.Failed(
+                        f"{point} is not mounted, so no backup was made",
+                        remedy="'mailha status' shows the active node",
+                    )
             yield
         finally:
             while self._descriptors:
@@ -168,65 +189,98 @@ class Backup:
     @contextlib.contextmanager
     def _cleanup_service(self) -> Iterator[None]:
         """Run the cleanup service. Its unit name also acts as a lock against a second backup."""
-        cleanup = (["systemctl", "stop", f"{UNIT}-*.scope"],
-                   [CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{UNIT}"/>'],
-                   ["rm", "-rf", DIRECTORY])
+        cleanup = (
+            ["systemctl", "stop", f"{UNIT}-*.scope"],
+            [CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{UNIT}"/>'],
+            ["rm", "-rf", DIRECTORY],
+        )
         if self._is_cleanup_service_running():
-            raise errors.Failed(f"another backup is running on {self._plan.node}",
-                                remedy=f"wait for it, or abort it with 'systemctl stop {UNIT}'")
+            raise errors.Failed(
+                f"another backup is running on {self._plan.node}",
+                remedy=f"wait for it, or abort it with 'systemctl stop {UNIT}'",
+            )
         self._machine.children.run(
-            ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--description=mailha backup",
-             # At shutdown, this service must stop while Pacemaker is still running.
-             "--property=After=pacemaker.service",
-             *(f"--property=ExecStopPost=-{shlex.join(words)}" for words in cleanup),
-             "tail", f"--pid={os.getpid()}", "--follow", "/dev/null"], timeout=QUERY_TIMEOUT)
+            [
+                "systemd-run",
+                "--quiet",
+                "--collect",
+                f"--unit={UNIT}",
+                "--description=mailha backup",
+                # At shutdown, this service must stop while Pacemaker is still running.
+                "--property=After=pacemaker.service",
+                *(f"--property=ExecStopPost=-{shlex.join(words)}" for words in cleanup),
+                "tail",
+                f"--pid={os.getpid()}",
+                "--follow",
+                "/dev/null",
+            ],
+            timeout=QUERY_TIMEOUT,
+        )
         try:
             yield
         finally:
             # Exit code 5: the administrator has already stopped the service.
-            self._machine.children.run(["systemctl", "stop", UNIT], timeout=SERVING_TIMEOUT,
-                                       accept=(0, 5))
+            self._machine.children.run(
+                ["systemctl", "stop", UNIT], timeout=SERVING_TIMEOUT, accept=(0, 5)
+            )
             for child in self._children:
-                child.kill()        # a child might not have entered its scope yet
+                child.kill()  # a child might not have entered its scope yet
 
     def _is_cleanup_service_running(self) -> bool:
-        return self._machine.children.run(["systemctl", "is-active", UNIT], timeout=QUERY_TIMEOUT,
-                                          accept=range(256)).code == 0
+        return (
+            self._machine.children.run(
+                ["systemctl", "is-active", UNIT], timeout=QUERY_TIMEOUT, accept=range(256)
+            ).code
+            == 0
+        )
 
     def _prepare_directory(self) -> None:
         """Create the directory for the dumps, and save the CIB in it."""
         machine = self._machine
         machine.children.run(["rm", "-rf", machine.root + DIRECTORY], timeout=SERVING_TIMEOUT)
         machine.files.make_directory(DIRECTORY, 0o700)
-        machine.files.write_atomic(f"{DIRECTORY}/cib.xml",
-                                   pacemaker.run_tool(machine, cib.QUERY, QUERY_TIMEOUT), 0o600)
+        machine.files.write_atomic(
+            f"{DIRECTORY}/cib.xml", pacemaker.run_tool(machine, cib.QUERY, QUERY_TIMEOUT), 0o600
+        )
 
     def _dump(self, database: DatabaseDump) -> None:
         """Dump one database. A file size limit keeps the dump from filling the disk."""
         self._say(f"{self._plan.node}: dump {database.name}")
         [disk] = space.measure(self._machine, [DIRECTORY], QUERY_TIMEOUT)
-        max_blocks = max(0, disk.free - min(MIN_FREE_BYTES, (disk.used + disk.free) // 10)) // 512
+        reserve = min(MIN_FREE_BYTES, (disk.used + disk.free) // 10)
+        max_bytes = max(0, disk.free - reserve)
+        command = ["prlimit", "--core=0", f"--fsize={max_bytes}", *shell(database.script)]
         file = self._machine.root + database.file
-        environment = {**ENVIRONMENT, "HOME": os.path.expanduser("~root"), "file": file,
-                       "instance": database.name.partition("@")[2]}
+        environment = {
+            **ENVIRONMENT,
+            "HOME": os.path.expanduser("~root"),
+            "file": file,
+            "instance": database.name.partition("@")[2],
+        }
         with open(os.memfd_create("output"), "w+b") as output:
-            code = self._run_in_scope(["sh", "-euc",
-                                       f"ulimit -c 0; ulimit -f {max_blocks}\n{database.script}"],
-                                      env=environment, cwd="/", umask=0o077,
-                                      stdin=subprocess.DEVNULL,
-                                      stdout=output, stderr=output)
+            code = self._run_in_scope(
+                command,
+                env=environment,
+                cwd="/",
+                umask=0o077,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
             output.seek(0)
             lines = output.read().decode("utf-8", "replace").strip().splitlines()
-        if not max_blocks or os.path.exists(file) and os.path.getsize(file) >= max_blocks * 512:
+        if not max_bytes or os.path.exists(file) and os.path.getsize(file) >= max_bytes:
             raise errors.Failed(
                 f"the dump of {database.name} would fill the disk that holds {DIRECTORY}, which "
                 f"has {space.format_size(disk.free)} free, so no backup was made",
-                remedy=f"make {os.path.dirname(DIRECTORY)} a symlink to a larger local disk")
+                remedy=f"make {os.path.dirname(DIRECTORY)} a symlink to a larger local disk",
+            )
         if code:
             raise errors.Failed(
                 f"the dump of {database.name} failed, so no backup was made: "
                 f"{' '.join(lines[-3:]) or f'it {describe_exit(code)}'}",
-                remedy=f"fix the cause, or use --no-dump {database.name}")
+                remedy=f"fix the cause, or use --no-dump {database.name}",
+            )
 
     def _stop_services(self) -> None:
         """Ban the services from all nodes, and wait until they have stopped."""
@@ -235,37 +289,48 @@ class Backup:
         self._ban_renewed_at = clock.monotonic()
         # Use --modify, because a node that died during a backup may have left the constraint
         # behind.
-        pacemaker.run_tool(self._machine, [
-            CIBADMIN, "--modify", "--allow-create", "--scope", "constraints", "--xml-text",
-            backup.ban(stopped, clock.wall() + BAN_DURATION)], QUERY_TIMEOUT)
+        pacemaker.run_tool(
+            self._machine,
+            [
+                CIBADMIN,
+                "--modify",
+                "--allow-create",
+                "--scope",
+                "constraints",
+                "--xml-text",
+                backup.ban(stopped, clock.wall() + BAN_DURATION),
+            ],
+            QUERY_TIMEOUT,
+        )
         deadline = clock.monotonic() + SERVING_TIMEOUT
         while running := self._services_still_running(self._check_and_renew_ban()):
             if clock.monotonic() > deadline:
-                raise errors.Failed(f"'{running[0]}' did not stop within {SERVING_TIMEOUT:.0f} s, "
-                                    "so no backup was made", remedy="'mailha why' shows the cause")
+                raise errors.Failed(
+                    f"'{running[0]}' did not stop within {SERVING_TIMEOUT:.0f} s, "
+                    "so no backup was made",
+                    remedy="'mailha why' shows the cause",
+                )
             clock.sleep(POLL_INTERVAL / 4)
         self._services_have_stopped = True
 
     def _services_still_running(self, status: Status) -> list[str]:
-        return [name for name in self._plan.stopped
-                if status.places.get(name) or name in status.changing]
+        return [
+            name
+            for name in self._plan.stopped
+            if status.places.get(name) or name in status.changing
+        ]
 
-    def _run_in_scope(self, argv: Sequence[str], observe: Observer = lambda pid: None,
-                      **options: Any) -> int:
+    def _run_in_scope(
+        self, argv: Sequence[str], observe: Observer = lambda pid: None, **options: Any
+    ) -> int:
         """Run a program in a scope, and keep checking the cluster while it runs.
 
         options: keyword arguments for Popen.
         """
         self._check_and_renew_ban()
-        # Newer releases of systemd would expand "$NAME" in the arguments.
-        no_expansion = ["--expand-environment=no"] if b"--expand-environment" in \
-            self._machine.children.run(["systemd-run", "--help"], timeout=QUERY_TIMEOUT).stdout \
-            else []
         child = subprocess.Popen(
-            ["systemd-run", "--scope", "--quiet", "--collect", "--description=mailha backup",
-             f"--unit={UNIT}-{os.getpid()}-{len(self._children)}", *no_expansion,
-             f"--property=TimeoutStopSec={KILL_AFTER}", "--", *argv],
-            pass_fds=self._descriptors, **options)
+            [*self._scope_command(), "--", *argv], pass_fds=self._descriptors, **options
+        )
         self._children.append(child)
         while child.returncode is None:
             for _ in range(OBSERVATIONS_PER_POLL):
@@ -277,13 +342,32 @@ class Backup:
             self._check_and_renew_ban()
         return child.returncode
 
+    def _scope_command(self) -> list[str]:
+        """Return the command that puts the next child into a scope of its own."""
+        command = [
+            "systemd-run",
+            "--scope",
+            "--quiet",
+            "--collect",
+            "--description=mailha backup",
+            f"--unit={UNIT}-{os.getpid()}-{len(self._children)}",
+            f"--property=TimeoutStopSec={KILL_AFTER}",
+        ]
+        # Newer releases of systemd would expand "$NAME" in the arguments.
+        usage = self._machine.children.run(["systemd-run", "--help"], timeout=QUERY_TIMEOUT).stdout
+        if b"--expand-environment" in usage:
+            command.append("--expand-environment=no")
+        return command
+
     def _check_and_renew_ban(self) -> Status:
         """Raise if the backup must be aborted. Otherwise renew the ban and return the status."""
         status, node = pacemaker.status(self._machine, QUERY_TIMEOUT), self._plan.node
         for name in self._plan.watched:
             if node not in status.places.get(name, ()) or name in status.changing:
-                raise errors.Failed(f"the backup was aborted, because Pacemaker is stopping "
-                                    f"'{name}' on {node}", remedy="run it again on the active node")
+                raise errors.Failed(
+                    f"the backup was aborted, because Pacemaker is stopping '{name}' on {node}",
+                    remedy="run it again on the active node",
+                )
         if self._is_interrupted:
             raise KeyboardInterrupt("The backup is incomplete.")
         if not self._is_cleanup_service_running():
@@ -291,12 +375,22 @@ class Backup:
         now = self._machine.clock.monotonic()
         if self._ban_renewed_at is None:
             return status
-        if now - self._ban_renewed_at >= BAN_DURATION or self._services_have_stopped \
-                and self._services_still_running(status):
-            raise errors.Failed("the backup was aborted, because the services did not stay stopped",
-                                remedy="'mailha why' shows the cause")
+        has_expired = now - self._ban_renewed_at >= BAN_DURATION
+        if has_expired or (self._services_have_stopped and self._services_still_running(status)):
+            raise errors.Failed(
+                "the backup was aborted, because the services did not stay stopped",
+                remedy="'mailha why' shows the cause",
+            )
         if now - self._ban_renewed_at >= BAN_RENEWAL_INTERVAL:
-            pacemaker.run_tool(self._machine, [CIBADMIN, "--modify", "--xml-text", backup.ban_end(
-                self._machine.clock.wall() + BAN_DURATION)], QUERY_TIMEOUT)
+            pacemaker.run_tool(
+                self._machine,
+                [
+                    CIBADMIN,
+                    "--modify",
+                    "--xml-text",
+                    backup.ban_end(self._machine.clock.wall() + BAN_DURATION),
+                ],
+                QUERY_TIMEOUT,
+            )
             self._ban_renewed_at = now
         return status

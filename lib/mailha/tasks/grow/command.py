@@ -14,7 +14,7 @@ from mailha.pair import access
 from mailha.pair.node import TIMEOUT, local
 from mailha.site import model
 from mailha.tasks import arguments, task, unit
-from mailha.tasks.grow import plan as grow
+from mailha.tasks.grow import plan
 
 DESCRIPTION = """\
 Enlarge the mail disk without downtime: the logical volumes under DRBD, DRBD
@@ -32,11 +32,19 @@ examples:
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
-    parser.add_argument("directory", nargs="?", metavar="DIRECTORY",
-                        help="a directory on the disk (default: all disks that have room)")
-    parser.add_argument("size", nargs="?", metavar="SIZE",
-                        help="for logical volumes: the new size in M, G or T, or +SIZE to add "
-                             "space (default: all the space that is free in both volume groups)")
+    parser.add_argument(
+        "directory",
+        nargs="?",
+        metavar="DIRECTORY",
+        help="a directory on the disk (default: all disks that have room)",
+    )
+    parser.add_argument(
+        "size",
+        nargs="?",
+        metavar="SIZE",
+        help="for logical volumes: the new size in M, G or T, or +SIZE to add "
+        "space (default: all the space that is free in both volume groups)",
+    )
     arguments.add_task_options(parser)
 
 
@@ -50,28 +58,30 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     # Both arguments are optional, so argparse would take a single SIZE for the DIRECTORY.
     words = [word for word in (options.directory, options.size) if word is not None]
     directories = [word for word in words if word.startswith("/")]
-    requests = [grow.SizeRequest.parse(word) for word in words if word not in directories]
+    requests = [plan.SizeRequest.parse(word) for word in words if word not in directories]
     if len(directories) > 1 or len(requests) > 1:
         raise Invalid("specify at most one directory and one size")
     if task.follow_if_running(machine, terminal, options):
         return
     request = next(iter(requests), None)
     with contextlib.ExitStack() as logins:
-        def plan() -> grow.GrowPlan:
+
+        def make_plan() -> plan.GrowPlan:
             here = local(machine)
             site = model.read(here)
-            volumes = grow.choose(site.volumes, "".join(directories), request)
+            volumes = plan.choose(site.volumes, "".join(directories), request)
             own_name = pacemaker.own_name(machine, TIMEOUT)
             other = next(name for name in site.nodes if name != own_name)
-            return grow.plan([here, logins.enter_context(access.other_node(machine, other))],
-                             volumes, request)
+            peer = logins.enter_context(access.other_node(machine, other))
+            return plan.plan([here, peer], volumes, request)
 
         if options.in_unit:
-            unit.run_steps(machine, lambda: plan().steps, terminal.line)
+            unit.run_steps(machine, lambda: make_plan().steps, terminal.line)
             return
-        steps, remarks = plan()
+        steps, remarks = make_plan()
     if not steps:
         terminal.say("The disk already has this size.")
-    elif task.confirm_plan(terminal, options, " ".join(
-            ["The disk grows without downtime. It cannot shrink again.", *remarks]), steps):
+        return
+    introduction = " ".join(["The disk grows without downtime. It cannot shrink again.", *remarks])
+    if task.confirm_plan(terminal, options, introduction, steps):
         task.launch(machine, terminal, ["grow", *words])

@@ -21,8 +21,15 @@ from mailha.site import disks
 from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem, VolumeGroup
 from mailha.steps import drbd
 from mailha.steps.step import Step
-from mailha.tasks.grow import steps as growing
-from mailha.tasks.grow.steps import fills
+from mailha.tasks.grow.steps import (
+    NO_FAILOVER,
+    ExtendVolume,
+    GrowFileSystem,
+    ResizeMap,
+    ResizeMirror,
+    ResizePhysicalVolume,
+    fills,
+)
 
 
 class NoRoom(errors.Failed):
@@ -44,10 +51,13 @@ class SizeRequest(NamedTuple):
         """Parse a size such as "+50G". Raises Invalid."""
         match = re.fullmatch(r"(\+?)(\d{1,9}(?:\.\d+)?)([MGT])(?:i?B)?", text, re.IGNORECASE)
         if not match:
-            raise Invalid(f"'{errors.printable(text)}' is neither a size, such as 200G or +50G, "
-                          "nor a directory with its full path")
-        return cls(int(float(match[2]) * 1024 ** (2 + "MGT".index(match[3].upper()))),
-                   bool(match[1]))
+            raise Invalid(
+                f"'{errors.printable(text)}' is neither a size, such as 200G or +50G, "
+                "nor a directory with its full path"
+            )
+        sign, number, unit = match.groups()
+        factor = {"M": 1 << 20, "G": 1 << 30, "T": 1 << 40}[unit.upper()]
+        return cls(int(float(number) * factor), is_added=bool(sign))
 
 
 class Backing(NamedTuple):
@@ -92,21 +102,26 @@ def choose(volumes: Sequence[Volume], directory: str, request: SizeRequest | Non
     """Return the mail disks that the command line selects. Raises errors.Failed."""
     mount_points = errors.join_names([volume.place for volume in volumes])
     if directory:
-        holders = [(len(path), number) for number, volume in enumerate(volumes)
-                   for path in (volume.place, *volume.directories)
-                   if f"{os.path.normpath(directory)}/".startswith(f"{path.rstrip('/')}/")]
+        holders = {}
+        for volume in volumes:
+            for path in (volume.place, *volume.directories):
+                if f"{os.path.normpath(directory)}/".startswith(f"{path.rstrip('/')}/"):
+                    holders[path] = volume
         if not holders:
-            raise errors.Failed(f"{errors.printable(directory)} is not on a mail disk",
-                                remedy=f"the site has {mount_points}")
-        return [volumes[max(holders)[1]]]
+            raise errors.Failed(
+                f"{errors.printable(directory)} is not on a mail disk",
+                remedy=f"the site has {mount_points}",
+            )
+        return [holders[max(holders, key=len)]]
     if request and len(volumes) > 1:
-        raise errors.Failed(f"the site has several disks: {mount_points}",
-                            remedy="specify the directory of one disk before the size")
+        raise errors.Failed(
+            f"the site has several disks: {mount_points}",
+            remedy="specify the directory of one disk before the size",
+        )
     return list(volumes)
 
 
-def plan(nodes: Sequence[Node], volumes: Sequence[Volume],
-         request: SizeRequest | None) -> GrowPlan:
+def plan(nodes: Sequence[Node], volumes: Sequence[Volume], request: SizeRequest | None) -> GrowPlan:
     """Return the steps for the disks that have room to grow.
 
     This changes nothing, except that the kernel rescans the size of SCSI disks.
@@ -120,17 +135,23 @@ def plan(nodes: Sequence[Node], volumes: Sequence[Volume],
         except NoRoom as refusal:
             refusals.append(refusal)
     if not growths:
-        raise errors.Failed(". Also, ".join(map(str, refusals)),
-                            remedy="then run 'mailha grow' again")
-    groups = [group for growth in growths for group in growth.groups]
+        raise errors.Failed(
+            ". Also, ".join(map(str, refusals)), remedy="then run 'mailha grow' again"
+        )
+    steps, groups = [], []
+    for growth in growths:
+        steps += growth.steps
+        groups += growth.groups
     for group in groups:
         if groups.count(group) > 1:
-            raise errors.Failed(f"several mail disks are in the volume group {group}",
-                                remedy="specify one disk and its size: mailha grow DIRECTORY +SIZE")
-    return GrowPlan([step for growth in growths for step in growth.steps],
-                    [*(f"Note: {refusal}." for refusal in refusals),
-                     *([growing.NO_FAILOVER] if any(growth.is_mirrored for growth in growths)
-                       else [])])
+            raise errors.Failed(
+                f"several mail disks are in the volume group {group}",
+                remedy="specify one disk and its size: mailha grow DIRECTORY +SIZE",
+            )
+    remarks = [f"Note: {refusal}." for refusal in refusals]
+    if any(growth.is_mirrored for growth in growths):
+        remarks.append(NO_FAILOVER)
+    return GrowPlan(steps, remarks)
 
 
 def _plan_disk(nodes: Sequence[Node], volume: Volume, request: SizeRequest | None) -> Growth:
@@ -138,38 +159,48 @@ def _plan_disk(nodes: Sequence[Node], volume: Volume, request: SizeRequest | Non
     place, path = volume.place, disks.path_of(volume.device)
     nodes, file_system = _find_mount(nodes, place)
     drbd_volumes = _drbd_volumes(nodes, path)
-    resync_error = _check_mirror(nodes[0],
-                                 drbd_volumes[nodes[0]].resource) if drbd_volumes else None
-    backings = [_drbd_backing(node, drbd_volumes[node]) if drbd_volumes
-                else _shared_backing(node, path)
-                for node in nodes]
-    target_size = _target_size(backings, place, file_system.size, request,
-                               is_shared=not drbd_volumes)
+    if drbd_volumes:
+        resync_error = _check_mirror(nodes[0], drbd_volumes[nodes[0]].resource)
+        backings = [_drbd_backing(node, drbd_volumes[node]) for node in nodes]
+    else:
+        resync_error = None
+        backings = [_shared_backing(node, path) for node in nodes]
+    if request is None:
+        target_size = _largest_size(backings, place, file_system.size, is_shared=not drbd_volumes)
+    else:
+        target_size = _requested_size(backings, place, file_system.size, request)
     if fills(file_system.size, target_size):
         return Growth([], [], False)
-    steps = [step for backing in backings for step in _steps(backing, target_size)]
+    steps, groups = [], []
+    for backing in backings:
+        steps += _steps(backing, target_size)
+        if backing.group and backing.device.size < target_size:
+            groups.append(f"{backing.group.name} on {backing.node.name}")
     mirror_grows = bool(drbd_volumes) and not fills(disks.device(nodes[0], path).size, target_size)
     # A resync blocks only the growth of the layers below the file system. If those have already
     # grown, an interrupted run has started the resync, and the file system can grow during it.
     if resync_error and (steps or mirror_grows):
         raise resync_error
     if drbd_volumes and not resync_error:
-        steps.append(growing.ResizeMirror(drbd_volumes, target_size))
-    return Growth([*steps, growing.GrowFileSystem(nodes, path, place, file_system, target_size)],
-                  [f"{backing.group.name} on {backing.node.name}" for backing in backings
-                   if backing.group and backing.device.size < target_size], mirror_grows)
+        steps.append(ResizeMirror(drbd_volumes, target_size))
+    steps.append(GrowFileSystem(nodes, path, place, file_system, target_size))
+    return Growth(steps, groups, mirror_grows)
 
 
 def _find_mount(nodes: Sequence[Node], place: str) -> tuple[list[Node], FileSystem]:
     """Return the nodes, the active one first, and the file system. Raises errors.Failed."""
     mounts = {node: mounted for node in nodes if (mounted := disks.file_system(node, place))}
     if len(mounts) != 1:
-        raise errors.Failed(f"{place} is mounted on {'both nodes' if mounts else 'neither node'}",
-                            remedy="'mailha status' shows why")
-    (active, mounted), = mounts.items()
+        raise errors.Failed(
+            f"{place} is mounted on {'both nodes' if mounts else 'neither node'}",
+            remedy="'mailha status' shows why",
+        )
+    active, mounted = mounts.popitem()
     if not mounted.size:
-        raise errors.Failed(f"{place} is {mounted.kind}, and mailha can grow only ext4 and XFS",
-                            remedy="use the tools of that file system")
+        raise errors.Failed(
+            f"{place} is {mounted.kind}, and mailha can grow only ext4 and XFS",
+            remedy="use the tools of that file system",
+        )
     return sorted(nodes, key=lambda node: node is not active), mounted
 
 
@@ -177,8 +208,10 @@ def _drbd_volumes(nodes: Sequence[Node], path: str) -> dict[Node, DrbdVolume]:
     """Return each node's DRBD volume, or {} for a shared disk. Raises errors.Failed."""
     volumes = {node: volume for node in nodes if (volume := disks.drbd_volume(node, path))}
     if len(volumes) == 1:
-        raise errors.Failed(f"{path} is a DRBD device only on {next(iter(volumes)).name}",
-                            remedy="'mailha status' shows why DRBD is not running on both nodes")
+        raise errors.Failed(
+            f"{path} is a DRBD device only on {next(iter(volumes)).name}",
+            remedy="'mailha status' shows why DRBD is not running on both nodes",
+        )
     return volumes
 
 
@@ -193,7 +226,8 @@ def _check_mirror(active: Node, resource: str) -> errors.Failed | None:
     refusal = errors.Failed(
         f"nothing was changed: the DRBD resource '{resource}' has no second copy "
         f"({mirror.why_behind if mirror else 'it is not running'})",
-        remedy="run 'mailha grow' again when 'mailha status' shows both copies up to date")
+        remedy="run 'mailha grow' again when 'mailha status' shows both copies up to date",
+    )
     if not mirror or not mirror.done:
         raise refusal
     return refusal
@@ -212,51 +246,69 @@ def _shared_backing(node: Node, path: str) -> Backing:
             f"{path} is a logical volume that moves between the nodes, and mailha cannot verify "
             "its size on the standby",
             remedy="make both nodes see the new size of its disks; then run pvresize and "
-                   f"'lvextend --resizefs' on {node.name}")
+            f"'lvextend --resizefs' on {node.name}",
+        )
     return Backing(node, device)
 
 
-def _target_size(backings: Sequence[Backing], place: str, current_size: int,
-                 request: SizeRequest | None, *,
-                 is_shared: bool) -> int:
-    """Return the new size of the backing storage, in bytes.
+def _largest_size(
+    backings: Sequence[Backing], place: str, current_size: int, *, is_shared: bool
+) -> int:
+    """Return the size in bytes that the storage of both nodes can reach. Raises NoRoom.
 
-    current: the current size of the file system.
+    current_size: the size of the file system.
+    """
+    limits = [backing.limit for backing in backings]
+    too_small = []
+    for backing in backings:
+        # If one node sees a shared disk as smaller, it has not noticed the new size yet.
+        is_stale = is_shared and backing.limit < max(limits)
+        if is_stale or fills(current_size, backing.limit):
+            too_small.append(backing)
+    if not too_small:
+        return min(limits)
+    reason = f"{place} is {format_size(current_size)}, and has no room to grow"
+    if is_shared and len(too_small) == len(backings):
+        disk = _describe(too_small[0].device)
+        raise NoRoom(reason, remedy=f"enlarge the shared disk {disk} in the SAN or hypervisor")
+    raise _no_room_error(reason, too_small)
 
-    Raises NoRoom or errors.Failed.
+
+def _requested_size(
+    backings: Sequence[Backing], place: str, current_size: int, request: SizeRequest
+) -> int:
+    """Return the size in bytes that the storage needs. Raises NoRoom or errors.Failed.
+
+    current_size: the size of the file system.
     """
     limits = [backing.limit for backing in backings]
     extents = [backing.group.extent for backing in backings if backing.group]
-    if request is None:
-        # If one node sees a shared disk as smaller, it has not noticed the new size yet.
-        too_small = [backing for backing in backings if fills(current_size, backing.limit)
-                     or is_shared and backing.limit < max(limits)]
-        if is_shared and len(too_small) == len(backings):
-            raise NoRoom(f"{place} is {format_size(current_size)}, and has no room to grow",
-                         remedy=f"enlarge the shared disk {_describe(too_small[0].device)} in the "
-                                "SAN or hypervisor")
-        if too_small:
-            raise _no_room_error(f"{place} is {format_size(current_size)}, and has no room to grow",
-                                 too_small)
-        return min(limits)
     if not extents:
-        raise errors.Failed(f"{place} is not on a logical volume that mailha can extend, so it "
-                            "always fills its disk", remedy="run 'mailha grow' without a size")
+        raise errors.Failed(
+            f"{place} is not on a logical volume that mailha can extend, so it "
+            "always fills its disk",
+            remedy="run 'mailha grow' without a size",
+        )
     target_size = request.amount + (current_size if request.is_added else 0)
     if target_size < current_size:
         raise errors.Failed(
             f"{place} is already {format_size(current_size)}, and mailha never shrinks a disk",
-            remedy="specify a larger size, or +SIZE to add space")
+            remedy="specify a larger size, or +SIZE to add space",
+        )
     if request.is_added and fills(current_size, target_size):
-        raise errors.Failed(f"an increase of {format_size(request.amount)} is too small for "
-                            f"{place}",
-                            remedy="specify a larger size")
-    target_size += -target_size % max(extents)      # round up to whole LVM extents
+        raise errors.Failed(
+            f"an increase of {format_size(request.amount)} is too small for {place}",
+            remedy="specify a larger size",
+        )
+    target_size += -target_size % max(extents)  # round up to whole LVM extents
     too_small = [backing for backing in backings if backing.limit < target_size]
     if too_small:
-        raise _no_room_error(f"{place} is {format_size(current_size)} and can grow to "
-                             f"{format_size(min(limits))}, not to "
-                             f"{format_size(target_size)}", too_small)
+        raise _no_room_error(
+            f"{place} is {format_size(current_size)} and can grow to "
+            f"{format_size(min(limits))}, not to "
+            f"{format_size(target_size)}",
+            too_small,
+        )
     # DRBD always uses all the space that both backing disks have. If they are already larger than
     # the request, the result is larger, too.
     return max(target_size, min(backing.device.size for backing in backings))
@@ -266,18 +318,23 @@ def _no_room_error(reason: str, too_small: Sequence[Backing]) -> NoRoom:
     """Return the error that says what to enlarge on each node that lacks space."""
     remedies = []
     for node, device, group in too_small:
-        remedies.append(f"on {node.name}, enlarge " + (
-            f"{' or '.join(_describe(disk.device) for disk in group.disks)}, or add a disk to the "
-            f"volume group {group.name} with vgextend" if group else _describe(device)))
+        if group:
+            members = " or ".join(_describe(disk.device) for disk in group.disks)
+            storage = f"{members}, or add a disk to the volume group {group.name} with vgextend"
+        else:
+            storage = _describe(device)
+        remedies.append(f"on {node.name}, enlarge {storage}")
     return NoRoom(reason, remedy="; ".join(remedies))
 
 
 def _describe(device: BlockDevice) -> str:
     """Return the name and size of a device, and what else must grow with it."""
     parents = errors.join_names([parent.name for parent in device.parents])
-    hint = {"part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown",
-            "mpath": f", on each of its paths {parents}",
-            "lvm": ": use lvextend"}.get(device.kind, f", on {parents}" if parents else "")
+    hint = {
+        "part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown",
+        "mpath": f", on each of its paths {parents}",
+        "lvm": ": use lvextend",
+    }.get(device.kind, f", on {parents}" if parents else "")
     return f"{device.name} ({format_size(device.limit)}{hint})"
 
 
@@ -287,11 +344,12 @@ def _steps(backing: Backing, target_size: int) -> list[Step]:
     if device.size >= target_size:
         return []
     if group is None:
-        return [growing.ResizeMap(node, device)]
+        return [ResizeMap(node, device)]
     steps: list[Step] = []
-    for disk in group.disks if device.size + group.free < target_size else ():
-        if disk.device.size < disk.device.limit:
-            steps.append(growing.ResizeMap(node, disk.device))
-        if disk.unused:
-            steps.append(growing.ResizePhysicalVolume(node, disk.device, group.name))
-    return [*steps, growing.ExtendVolume(node, device, target_size)]
+    if device.size + group.free < target_size:
+        for disk in group.disks:
+            if disk.device.size < disk.device.limit:
+                steps.append(ResizeMap(node, disk.device))
+            if disk.unused:
+                steps.append(ResizePhysicalVolume(node, disk.device, group.name))
+    return [*steps, ExtendVolume(node, device, target_size)]

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import Mapping, Sequence
 
 from mailha.common import errors
@@ -27,6 +26,12 @@ NO_FAILOVER = (
     "No failover is possible until DRBD has synchronised the new part; 'mailha status' "
     "shows the remaining time."
 )
+
+WHILE_MOUNTED = """cd "$1"
+mountpoint -q . || { echo "$1 is not mounted any more" >&2; exit 1; }
+shift; "$@"
+"""
+"""Runs a command, and keeps a disk mounted meanwhile by using it as the working directory."""
 
 
 def fills(inner: int, outer: int) -> bool:
@@ -56,10 +61,11 @@ class ResizeMap(Enlarge):
 
     def apply(self) -> None:
         """Resize the map. Raises errors.Failed."""
-        path = shlex.quote(self._device.name)
-        answer = self.node.run(
-            f'multipathd resize map "$(lsblk --nodeps --noheadings --output NAME {path})" 2>&1 || :'
+        name = self.node.run(
+            ["lsblk", "--nodeps", "--noheadings", "--output", "NAME", self._device.name]
         )
+        result = self.node.attempt(["multipathd", "resize", "map", name])
+        answer = (result.stdout + result.stderr).strip()
         # Check the size, because some releases of multipathd print "fail" and exit with 0.
         if disks.device(self.node, self._device.name).size < self._device.limit:
             raise errors.Failed(
@@ -81,7 +87,7 @@ class ResizePhysicalVolume(Enlarge):
 
     def apply(self) -> None:
         """Run pvresize."""
-        self.node.run(f"pvresize {shlex.quote(self._device.name)}", timeout=RESIZE_TIMEOUT)
+        self.node.run(["pvresize", self._device.name], timeout=RESIZE_TIMEOUT)
 
 
 class ExtendVolume(Enlarge):
@@ -101,8 +107,7 @@ class ExtendVolume(Enlarge):
     def apply(self) -> None:
         """Run lvextend, which cannot shrink a volume."""
         self.node.run(
-            f"lvextend --size {self._new_size}b {shlex.quote(self._device.name)}",
-            timeout=RESIZE_TIMEOUT,
+            ["lvextend", "--size", f"{self._new_size}b", self._device.name], timeout=RESIZE_TIMEOUT
         )
 
 
@@ -122,14 +127,8 @@ class ResizeMirror(Enlarge):
     def apply(self) -> None:
         """Resize the device, and wait for both nodes. Raises errors.Failed."""
         primary = self._volumes[self.node]
-        self.node.run(f"drbdadm resize minor-{primary.minor}", timeout=RESIZE_TIMEOUT)
-        if not wait_until(
-            PEER_TIMEOUT,
-            lambda: all(
-                fills(disks.device(node, f"/dev/drbd{volume.minor}").size, self._new_size)
-                for node, volume in self._volumes.items()
-            ),
-        ):
+        self.node.run(["drbdadm", "resize", f"minor-{primary.minor}"], timeout=RESIZE_TIMEOUT)
+        if not wait_until(PEER_TIMEOUT, self._has_grown):
             raise errors.Failed(
                 f"/dev/drbd{primary.minor} has not grown to {format_size(self._new_size)} on both "
                 "nodes",
@@ -140,10 +139,14 @@ class ResizeMirror(Enlarge):
         # before the next resize, DRBD finds the metadata from the disk size that it last recorded.
         # "drbdadm resize" updates that record only on its own node, so update it on both.
         for node, volume in self._volumes.items():
-            node.run(
-                f"drbdsetup check-resize {volume.minor}; sync -f /var/lib/drbd",
-                timeout=RESIZE_TIMEOUT,
-            )
+            node.run(["drbdsetup", "check-resize", str(volume.minor)], timeout=RESIZE_TIMEOUT)
+            node.run(["sync", "-f", "/var/lib/drbd"], timeout=RESIZE_TIMEOUT)
+
+    def _has_grown(self) -> bool:
+        return all(
+            fills(disks.device(node, f"/dev/drbd{volume.minor}").size, self._new_size)
+            for node, volume in self._volumes.items()
+        )
 
 
 class GrowFileSystem(Enlarge):
@@ -177,12 +180,9 @@ class GrowFileSystem(Enlarge):
                 "larger file system",
                 remedy="run 'mailha grow' again",
             )
-        source, place = shlex.quote(self._mounted.source), shlex.quote(self._place)
-        # After a failover, resize2fs would write to a disk that the other node has mounted. The
-        # working directory keeps the disk mounted here until the command has ended.
-        self.node.run(
-            f"""cd {place}
-mountpoint -q . || {{ echo {place} is not mounted any more >&2; exit 1; }}
-{"xfs_growfs -d " + place if self._mounted.kind == "xfs" else "resize2fs " + source}""",
-            timeout=FILE_SYSTEM_TIMEOUT,
-        )
+        if self._mounted.kind == "xfs":
+            command = ["xfs_growfs", "-d", self._place]
+        else:
+            command = ["resize2fs", self._mounted.source]
+        # After a failover, resize2fs would write to a disk that the other node has mounted.
+        self.node.script(WHILE_MOUNTED, self._place, *command, timeout=FILE_SYSTEM_TIMEOUT)

@@ -26,8 +26,14 @@ MOUNT_POINT = "/var/lib/mailha-disk"
 """The mount point of the first mail disk. It is not below /srv, because /srv moves as a whole."""
 
 
-def confirm_erasing(terminal: Terminal, questions: Questions, host: Node, name: str,
-                    content: str, sharing: Sequence[Node] = ()) -> None:
+def confirm_erasing(
+    terminal: Terminal,
+    questions: Questions,
+    host: Node,
+    name: str,
+    content: str,
+    sharing: Sequence[Node] = (),
+) -> None:
     """Have the administrator give up the contents of a disk by its name. Raises errors.Failed.
 
     The question is not repeated while the disk is unchanged.
@@ -40,10 +46,25 @@ def confirm_erasing(terminal: Terminal, questions: Questions, host: Node, name: 
     subject = proofs.disk_contents(host, name)
     is_confirmed = not questions.is_unattended and proofs.has(host, subject)
     if not is_confirmed and not questions.confirm_word(
-            "erase", f"to erase {name} on {host.name}, type its name again", name):
+        "erase", f"to erase {name} on {host.name}, type its name again", name
+    ):
         raise errors.Failed(f"{name} holds {content}", remedy="specify an empty disk")
     for node in sharing or [host]:
         proofs.record(node, subject)
+
+
+def _distribute(directories: Sequence[str], devices: Sequence[str], group: str) -> list[Volume]:
+    """Give each disk one directory, and the last disk all remaining ones."""
+    volumes = []
+    for index, device in enumerate(devices):
+        is_last = index == len(devices) - 1
+        held = list(directories[index:]) if is_last else [directories[index]]
+        if index == 0:
+            place, resource = MOUNT_POINT, f"{group}_disk"
+        else:
+            place, resource = f"{MOUNT_POINT}-{index + 1}", f"{group}_{index + 1}_disk"
+        volumes.append(Volume(device, place, held, resource))
+    return volumes
 
 
 class DiskQuestions:
@@ -57,8 +78,14 @@ class DiskQuestions:
     named: the chosen disks, by machine name.
     """
 
-    def __init__(self, terminal: Terminal, questions: Questions, hosts: Sequence[Node],
-                 links: Sequence[CommonNetwork], setup_id: str) -> None:
+    def __init__(
+        self,
+        terminal: Terminal,
+        questions: Questions,
+        hosts: Sequence[Node],
+        links: Sequence[CommonNetwork],
+        setup_id: str,
+    ) -> None:
         self._terminal = terminal
         self._questions = questions
         self._hosts = hosts
@@ -69,8 +96,15 @@ class DiskQuestions:
         self.named: dict[str, list[str]] = {}
         self.mirrored = False
 
-    def choose(self, original: Node, group: str, directories: Sequence[str],
-               staying_paths: Sequence[str], *, reuse: bool) -> list[Volume]:
+    def choose(
+        self,
+        original: Node,
+        group: str,
+        directories: Sequence[str],
+        staying_paths: Sequence[str],
+        *,
+        reuse: bool,
+    ) -> list[Volume]:
         """Return the disks, each with the directories that it will hold. Changes nothing.
 
         original: the machine that currently runs the mail server.
@@ -84,46 +118,14 @@ class DiskQuestions:
         reuse = reuse and self._questions.is_given("disk")
         shared = disk.shared_disks(self._hosts)
         free = {host.name: disk.free_disks(host, shared) for host in self._hosts}
-        choices = {name: f"{size}, shared by both machines" for name, size in shared.items()}
-        if all(free.values()):
-            choices[MIRRORED] = "a local disk or partition on each machine, mirrored by DRBD"
-        # An unattended run never defaults to DRBD, because no one sees which local disks it would
-        # use.
-        default = next(iter(shared), "") if self._questions.is_unattended \
-            else next(iter(choices), NONE)
-        for name, size in disk.lookalike_disks(self._hosts).items():
-            choices[name] = f"{size}, the same serial number on both machines; choose it only " \
-                "if you know that it is one disk"
-        if not reuse and not self._questions.is_unattended:
-            self._show_choices(choices, free, directories)
-        names = self._questions.ask(
-            "disk", "disk for the mail; it is formatted only after you confirm the last question",
-            default, lambda text: self._validate(self._hosts, text, len(directories)),
-            reuse=reuse, listed=[*choices]).split()
-        if names == [NONE]:
-            raise FatalError("there is no disk for the mail, and nothing was changed",
-                             remedy="connect a SAN disk to both machines, or give each machine a "
-                                    "disk, a partition or free space in a volume group for DRBD; "
-                                    "then run 'mailha setup' again")
+        names = self._ask_disks(shared, free, directories, reuse)
         self.mirrored = names == [MIRRORED]
         if self.mirrored:
-            drbd.require_drbd(self._hosts)
-            for host in self._hosts:
-                drbd.require_no_foreign_resource(host)
-                self.named[host.name] = self._ask_local_disks(
-                    host, free[host.name], len(directories), reuse)
-            if len({len(disks) for disks in self.named.values()}) > 1:
-                raise errors.Failed("the machines have different numbers of disks for the mail",
-                                    remedy="specify the same number of disks for each machine")
+            self._ask_backing_disks(free, len(directories), reuse)
             names = drbd.devices(len(self.named[self._original.name]))
         else:
             self.named = {host.name: names for host in self._hosts}
-        # Each disk gets one directory, and the last disk gets all remaining ones.
-        last = len(names) - 1
-        volumes = [Volume(name, f"{MOUNT_POINT}{f'-{number + 1}' if number else ''}",
-                          list(directories[number:] if number == last else [directories[number]]),
-                          f"{group}{f'_{number + 1}' if number else ''}_disk")
-                   for number, name in enumerate(names)]
+        volumes = _distribute(directories, names, group)
         data.require_space(self._original, volumes, self._sizes(), staying_paths)
         for number, volume in enumerate(volumes):
             self._compare_storage(number, volume, staying_paths)
@@ -136,9 +138,9 @@ class DiskQuestions:
         scan_seconds: how long to search for data on a disk without a known file system or partition
             table. With 0, only a few samples are read.
         """
-        if self.mirrored \
-                and all(drbd.has_metadata(host, list(map(disk.device, self.named[host.name])))
-                        for host in self._hosts):
+        if self.mirrored and all(
+            drbd.has_metadata(host, self._devices(host)) for host in self._hosts
+        ):
             # The mirror may hold a message that arrived during a rehearsal.
             for name in drbd.devices(len(self.named[self._original.name])):
                 if disk.signature(self._original, name):
@@ -148,9 +150,9 @@ class DiskQuestions:
             # Nobody is waiting at a terminal, so there is time for a longer scan.
             scan_seconds = data.COPY_TIMEOUT
         for host in self._hosts if self.mirrored else [self._original]:
-            for name in map(disk.device, self.named[host.name]):
+            for name in self._devices(host):
                 if not disk.exists(host, name):
-                    continue        # a logical volume that setup will create
+                    continue  # a logical volume that setup will create
                 disk.require_free([host] if self.mirrored else self._hosts, name)
                 if scan_seconds:
                     self._terminal.say(f"Looking for data on {name} of {host.name}.")
@@ -158,8 +160,63 @@ class DiskQuestions:
 
     # The questions
 
-    def _confirm_disk(self, host: Node, name: str, scan_seconds: float, *, is_reusable: bool
-                      ) -> None:
+    def _ask_disks(
+        self,
+        shared: Mapping[str, str],
+        free: Mapping[str, Mapping[str, str]],
+        directories: Sequence[str],
+        reuse: bool,
+    ) -> list[str]:
+        """Return the shared disks that the administrator chooses, or [MIRRORED]."""
+        choices = {name: f"{size}, shared by both machines" for name, size in shared.items()}
+        if all(free.values()):
+            choices[MIRRORED] = "a local disk or partition on each machine, mirrored by DRBD"
+        # An unattended run never defaults to DRBD, because no one sees which local disks it would
+        # use.
+        default = (
+            next(iter(shared), "") if self._questions.is_unattended else next(iter(choices), NONE)
+        )
+        for name, size in disk.lookalike_disks(self._hosts).items():
+            choices[name] = (
+                f"{size}, the same serial number on both machines; choose it only "
+                "if you know that it is one disk"
+            )
+        if not reuse and not self._questions.is_unattended:
+            self._show_choices(choices, free, directories)
+        names = self._questions.ask(
+            "disk",
+            "disk for the mail; it is formatted only after you confirm the last question",
+            default,
+            lambda text: self._validate(self._hosts, text, len(directories)),
+            reuse=reuse,
+            listed=[*choices],
+        ).split()
+        if names == [NONE]:
+            raise FatalError(
+                "there is no disk for the mail, and nothing was changed",
+                remedy="connect a SAN disk to both machines, or give each machine a "
+                "disk, a partition or free space in a volume group for DRBD; "
+                "then run 'mailha setup' again",
+            )
+        return names
+
+    def _ask_backing_disks(
+        self, free: Mapping[str, Mapping[str, str]], limit: int, reuse: bool
+    ) -> None:
+        """Check that both machines can run DRBD, and ask for the disks of each."""
+        drbd.require_drbd(self._hosts)
+        for host in self._hosts:
+            drbd.require_no_foreign_resource(host)
+            self.named[host.name] = self._ask_local_disks(host, free[host.name], limit, reuse)
+        if len({len(disks) for disks in self.named.values()}) > 1:
+            raise errors.Failed(
+                "the machines have different numbers of disks for the mail",
+                remedy="specify the same number of disks for each machine",
+            )
+
+    def _confirm_disk(
+        self, host: Node, name: str, scan_seconds: float, *, is_reusable: bool
+    ) -> None:
         """Confirm one disk. is_reusable: True if a file system of this setup is used as it is."""
         content = disk.describe_contents(host, name, self._setup_id, scan_seconds)
         if content and not (is_reusable and content == disk.LABEL):
@@ -167,67 +224,108 @@ class DiskQuestions:
 
     def _compare_storage(self, number: int, volume: Volume, staying_paths: Sequence[str]) -> None:
         """Report what the data would lose on a mail disk. Losing encryption needs a yes."""
-        trees = self._original.call(source_mounts.describe, directories=volume.directories,
-                                    kept=staying_paths)
+        trees = self._original.call(
+            source_mounts.describe, directories=volume.directories, kept=staying_paths
+        )
         for path, _, _, lost in trees:
             if lost:
-                self._terminal.warn(f"{path} loses the mount option {','.join(lost)}, because it "
-                                    "shares one mount with files that do not have it")
+                self._terminal.warn(
+                    f"{path} loses the mount option {','.join(lost)}, because it "
+                    "shares one mount with files that do not have it"
+                )
         if limited := [path for path, _, has_quota, _ in trees if has_quota]:
-            self._terminal.warn(f"the file system quotas of {errors.join_names(limited)} do not "
-                                "move to the mail disk; the mail server's own quotas do")
+            self._terminal.warn(
+                f"the file system quotas of {errors.join_names(limited)} do not "
+                "move to the mail disk; the mail server's own quotas do"
+            )
         by_device = {device: path for path, device, *_ in trees if device.startswith("/dev/")}
-        encrypted = [path for device, path in by_device.items()
-                     if disk.is_encrypted(self._original, device)]
-        for host in self._hosts if encrypted else ():
+        encrypted = [
+            path for device, path in by_device.items() if disk.is_encrypted(self._original, device)
+        ]
+        if not encrypted:
+            return
+        for host in self._hosts:
             name = self.named[host.name][number]
             if not disk.is_encrypted(host, name):
-                self._confirm_unencrypted(f"{encrypted[0]} is on an encrypted disk, but {name} on "
-                                          f"{host.name} is not encrypted")
+                self._confirm_unencrypted(
+                    f"{encrypted[0]} is on an encrypted disk, but {name} on "
+                    f"{host.name} is not encrypted"
+                )
 
     def _confirm_unencrypted(self, problem: str) -> None:
         self._terminal.warn(problem)
-        if self._questions.ask(UNENCRYPTED, "store the mail without encryption, yes or no", "no",
-                               validate_yes_no, reuse=True).lower() not in YES:
+        if (
+            self._questions.ask(
+                UNENCRYPTED,
+                "store the mail without encryption, yes or no",
+                "no",
+                validate_yes_no,
+                reuse=True,
+            ).lower()
+            not in YES
+        ):
             self._questions.forget(UNENCRYPTED)
-            raise errors.Failed(problem, remedy="specify a LUKS device that each machine opens at "
-                                                f"boot, or answer '{UNENCRYPTED}: yes'")
+            raise errors.Failed(
+                problem,
+                remedy="specify a LUKS device that each machine opens at "
+                f"boot, or answer '{UNENCRYPTED}: yes'",
+            )
 
-    def _show_choices(self, choices: Mapping[str, str], free_disks: Mapping[str, Mapping[str, str]],
-                      directories: Sequence[str]) -> None:
+    def _show_choices(
+        self,
+        choices: Mapping[str, str],
+        free_disks: Mapping[str, Mapping[str, str]],
+        directories: Sequence[str],
+    ) -> None:
         """Show the disks that are available."""
         if choices:
-            self._terminal.say("These disks can hold the mail. Answer with a number or a name. A "
-                               "shared disk without a serial number, as on some virtual machines, "
-                               "is not listed; type its name.")
+            self._terminal.say(
+                "These disks can hold the mail. Answer with a number or a name. A "
+                "shared disk without a serial number, as on some virtual machines, "
+                "is not listed; type its name."
+            )
             self._show(choices)
         else:
             without_disk = " and ".join(name for name, disks in free_disks.items() if not disks)
             self._terminal.say(
                 "No free shared disk was found. DRBD could mirror a local disk of each machine, "
                 f"but there is no free disk, partition or volume group on {without_disk}. If "
-                f"setup has missed a disk, type its name (or '{MIRRORED}').")
+                f"setup has missed a disk, type its name (or '{MIRRORED}')."
+            )
         if len(directories) > 1:
-            self._terminal.say("One disk is enough. If you enter several, separated by spaces, "
-                               f"{directories[0]} goes to the first disk, and so on. The last disk "
-                               "gets all remaining directories.")
+            self._terminal.say(
+                "One disk is enough. If you enter several, separated by spaces, "
+                f"{directories[0]} goes to the first disk, and so on. The last disk "
+                "gets all remaining directories."
+            )
 
     def _show(self, choices: Mapping[str, str]) -> None:
         """Print a numbered list."""
-        self._terminal.items([(f"  {number}", f"{name} ({description})")
-                              for number, (name, description) in enumerate(choices.items(), 1)])
+        self._terminal.items(
+            [
+                (f"  {number}", f"{name} ({description})")
+                for number, (name, description) in enumerate(choices.items(), 1)
+            ]
+        )
 
-    def _ask_local_disks(self, host: Node, free_disks: Mapping[str, str], limit: int,
-                         reuse: bool) -> list[str]:
+    def _ask_local_disks(
+        self, host: Node, free_disks: Mapping[str, str], limit: int, reuse: bool
+    ) -> list[str]:
         """Ask for the disks of one machine that DRBD will mirror."""
         if free_disks and not reuse and not self._questions.is_unattended:
-            self._terminal.say(f"Free on {host.name} (in a volume group, setup takes as much space "
-                               "as the other machine has, unless you add a size, as in vg0:500G):")
+            self._terminal.say(
+                f"Free on {host.name} (in a volume group, setup takes as much space "
+                "as the other machine has, unless you add a size, as in vg0:500G):"
+            )
             self._show(free_disks)
         return self._questions.ask(
-            f"disk.{host.name}", f"disk or partition of {host.name} for the mail",
-            next(iter(free_disks), ""), lambda text: self._validate([host], text, limit),
-            reuse=reuse, listed=[*free_disks]).split()
+            f"disk.{host.name}",
+            f"disk or partition of {host.name} for the mail",
+            next(iter(free_disks), ""),
+            lambda text: self._validate([host], text, limit),
+            reuse=reuse,
+            listed=[*free_disks],
+        ).split()
 
     @staticmethod
     def _validate(hosts: Sequence[Node], text: str, limit: int) -> str:
@@ -256,12 +354,15 @@ class DiskQuestions:
 
     def _sizes(self) -> list[int]:
         """Return the size of each volume in bytes, taken from the machine where it is smaller."""
-        return [min(sizes) for sizes in zip(*([disk.capacity(host, name)
-                                               for name in self.named[host.name]]
-                                              for host in self._hosts))]
+        by_host = []
+        for host in self._hosts:
+            by_host.append([disk.capacity(host, answer) for answer in self.named[host.name]])
+        return [min(sizes) for sizes in zip(*by_host)]
+
+    def _devices(self, host: Node) -> list[str]:
+        return [disk.device(answer) for answer in self.named[host.name]]
 
     def resource(self) -> str:
         """Return the DRBD resource definition for the chosen disks."""
-        return drbd.resource_text(self._hosts, self._drbd_network, {
-            name: [disk.device(answer) for answer in answers]
-            for name, answers in self.named.items()})
+        devices = {host.name: self._devices(host) for host in self._hosts}
+        return drbd.resource_text(self._hosts, self._drbd_network, devices)

@@ -7,6 +7,7 @@ need to know about it is first saved in the file RECORD on both nodes.
 
 from __future__ import annotations
 
+import fnmatch
 import json
 import shlex
 from dataclasses import asdict
@@ -57,14 +58,7 @@ def require_possible(running: Cib) -> None:
     """Raise errors.Failed if the cluster has a resource that the single machine could not run."""
     model.site_from_configuration(running, contents.Contents())  # raises if this is not a mail pair
     for resource in all_resources(running):
-        if not (
-            resource.standard in ("stonith", "systemd")
-            or resource.provider == "mailha"
-            or is_address(resource)
-            or resource.agent in (PING, mirrors.AGENT)
-            or resource.agent == FILESYSTEM
-            and resource.value("device").startswith("/")
-        ):
+        if not _runs_without_cluster(resource):
             raise errors.Failed(
                 f"--undo cannot run '{resource.identifier}' ({resource.agent}) "
                 "without the cluster; nothing was changed",
@@ -72,12 +66,21 @@ def require_possible(running: Cib) -> None:
             )
 
 
+def _runs_without_cluster(resource: Resource) -> bool:
+    """Return True if the single machine can replace a resource, or does not need it."""
+    if resource.standard in ("stonith", "systemd") or resource.provider == "mailha":
+        return True
+    if resource.agent == FILESYSTEM:
+        return resource.value("device").startswith("/")
+    return is_address(resource) or resource.agent in (PING, mirrors.AGENT)
+
+
 def plan(pair: Pair) -> SingleMachine:
     """Return what the active node will run alone. Changes nothing. Raises errors.Failed."""
     site, active = pair.site, pair.active
     running = Cluster(active).configuration()
     require_possible(running)
-    if 'managed="false"' in active.run("crm_mon -1r --output-as=xml"):
+    if Cluster(active).status().unmanaged:
         raise errors.Failed(
             "some resources are unmanaged, so Pacemaker would not stop them; nothing was changed",
             remedy="'mailha check' shows how to fix that",
@@ -100,34 +103,35 @@ def plan(pair: Pair) -> SingleMachine:
         if resource.agent == mirrors.AGENT
     ]
     backing = _find_backing_disks(pair, enabled_resources, drbd_resources)
-    started = [
-        *active.call(_recorded_units, resources=product_resources),
-        *(unit.name for unit in site.contents.units),
-        *(
-            resource.type if "." in resource.type else f"{resource.type}.service"
-            for resource in enabled_resources
-            if resource.standard == "systemd"
-        ),
-    ]
-    started += [PLAIN] if INSTANCE in started else []
-    guarded = active.run(f"cd {guards.DIRECTORY}; ls */{guards.NAME} 2>/dev/null || :").split()
+    started = _started_units(pair, enabled_resources, product_resources)
+    site_units = {*started, *active.call(_guarded_units)}
     return SingleMachine(
-        active.name,
-        site.title,
-        _script(pair, enabled_resources, backing),
-        site.ip,
-        site.nodes,
-        list(dict.fromkeys(started)),
-        sorted(
-            name
-            for name in {*started, *(path.rpartition(".d/")[0] for path in guarded)}
-            if name.endswith(".service")
-        ),
-        [volume.place for volume in site.volumes],
-        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)),
-        drbd_resources,
+        node=active.name,
+        title=site.title,
+        script=_script(pair, enabled_resources, backing),
+        address=site.ip,
+        nodes=site.nodes,
+        units=started,
+        guarded=sorted(name for name in site_units if name.endswith(".service")),
+        places=[volume.place for volume in site.volumes],
+        ports=sorted(single.listening(active).intersection(addresses.MAIL_PORTS)),
+        mirrors=drbd_resources,
         has_watchdog=is_on(running, "have-watchdog") or any(map(watchdog.settings, pair.nodes)),
     )
+
+
+def _started_units(
+    pair: Pair, enabled_resources: Sequence[Resource], product_resources: Sequence[str]
+) -> list[str]:
+    """Return the units that the cluster starts on the active node."""
+    names = pair.active.call(_recorded_units, resources=product_resources)
+    names += [unit.name for unit in pair.site.contents.units]
+    for resource in enabled_resources:
+        if resource.standard == "systemd":
+            names.append(resource.type if "." in resource.type else f"{resource.type}.service")
+    if INSTANCE in names:
+        names.append(PLAIN)
+    return list(dict.fromkeys(names))
 
 
 def _find_backing_disks(
@@ -137,15 +141,14 @@ def _find_backing_disks(
 
     DRBD stores its metadata after the file system, so the backing disk can be mounted directly.
     """
-    devices = [
-        resource.value("device") for resource in enabled_resources if resource.agent == FILESYSTEM
-    ]
-    volumes = {
-        device: volume
-        for device in devices
-        if drbd_resources
-        if (volume := disks.drbd_volume(pair.active, device))
-    }
+    if not drbd_resources:
+        return {}
+    volumes = {}
+    for resource in enabled_resources:
+        if resource.agent == FILESYSTEM:
+            device = resource.value("device")
+            if volume := disks.drbd_volume(pair.active, device):
+                volumes[device] = volume
     for name in drbd_resources:
         if name not in (volume.resource for volume in volumes.values()):
             raise errors.Failed(
@@ -167,8 +170,19 @@ def _find_backing_disks(
 @remote("dissolve.recorded_units")
 def _recorded_units(machine: Machine, resources: list[str]) -> list[str]:
     """Return the units that these resources have started on this node."""
-    groups = filter(None, (records.read(machine, name) for name in resources))
-    return [service.unit for group in groups for service in group.services if service.unit]
+    names = []
+    for resource in resources:
+        if group := records.read(machine, resource):
+            names += [service.unit for service in group.services if service.unit]
+    return names
+
+
+@remote("dissolve.guarded_units")
+def _guarded_units(machine: Machine) -> list[str]:
+    """Return the units that have a guard on this node."""
+    directories = fnmatch.filter(machine.files.names(guards.DIRECTORY), "*.d")
+    names = [directory.removesuffix(".d") for directory in directories]
+    return [name for name in names if machine.files.exists(guards.path_of(name))]
 
 
 @remote("dissolve.mounted_below")
@@ -204,37 +218,28 @@ def _mount_commands(
             if "bind" in options.split(","):
                 binds.append(("directory", device, place))
             else:
-                yield (
-                    [
-                        "disk",
-                        backing.get(device, device),
-                        place,
-                        resource.value("fstype") or "auto",
-                        options or "defaults",
-                    ],
-                    ["umount", "--recursive", place],
-                )
+                kind = resource.value("fstype") or "auto"
+                mount = ["disk", backing.get(device, device), place, kind, options or "defaults"]
+                yield mount, ["umount", "--recursive", place]
     binds += [("directory", source, place) for place, source in pair.site.contents.mounts.items()]
-    binds += [
-        ("queue", resource.value("queue_dir"), pair.active.run("postconf -h queue_directory"))
-        for resource in enabled_resources
-        if POSTFIX.runs(resource)
-    ]
+    for resource in filter(POSTFIX.runs, enabled_resources):
+        queue = pair.active.run(["postconf", "-h", "queue_directory"])
+        binds.append(("queue", resource.value("queue_dir"), queue))
     for shell_function, source, place in binds:
-        submounts = {
-            *(
-                path[len(source) + 1 :]
-                for path in pair.active.call(_mounted_below, directory=source)
-            ),
-            *(
-                path[len(place) + 1 :]
-                for path in pair.site.contents.machine
-                if path.startswith(f"{place}/")
-            ),
-        }
-        yield [shell_function, source, place, *sorted(submounts)], ["umount", "--recursive", place]
+        mount = [shell_function, source, place, *_local_paths(pair, source, place)]
+        yield mount, ["umount", "--recursive", place]
         if options := pair.site.contents.mount_options.get(place, ""):
             yield [*REMOUNT, options, place], []
+
+
+def _local_paths(pair: Pair, source: str, place: str) -> list[str]:
+    """Return the relative paths below a bind mount that stay on the machine."""
+    mounted = pair.active.call(_mounted_below, directory=source)
+    paths = {path[len(source) + 1 :] for path in mounted}
+    for path in pair.site.contents.machine:
+        if path.startswith(f"{place}/"):
+            paths.add(path.removeprefix(f"{place}/"))
+    return sorted(paths)
 
 
 def _address_commands(
@@ -244,18 +249,18 @@ def _address_commands(
     for resource in enabled_resources:
         if is_address(resource):
             ip = ip_of(resource)
-            row = pair.active.run(f"ip -oneline address show to {shlex.quote(ip)}").split()
+            row = pair.active.run(["ip", "-oneline", "address", "show", "to", ip]).split()
             if not row:
                 raise errors.Failed(
                     f"{pair.active.name} does not have the address {ip}; nothing was changed",
                     remedy="'mailha check' shows why",
                 )
             words = [row[3], "dev", row[1]]
+            add = ["ip", "address", "replace", *words]
             # Without nodad, no service can bind to an IPv6 address until the kernel has tested it.
-            yield (
-                ["ip", "address", "replace", *words, *(["nodad"] if ":" in ip else [])],
-                ["ip", "address", "delete", *words],
-            )
+            if ":" in ip:
+                add.append("nodad")
+            yield add, ["ip", "address", "delete", *words]
 
 
 def guard_steps(pair: Pair) -> list[Step]:
@@ -264,10 +269,11 @@ def guard_steps(pair: Pair) -> list[Step]:
     They install any missing guards (systemd drop-ins), and must run while the cluster still exists.
     """
     products = list(in_cluster(Cluster(pair.active).configuration()))
-    return [
-        *([units.GuardStandby(pair)] if pair.site.contents.group else []),
-        cluster.GuardProducts(pair.standby, products),
-    ]
+    guarding: list[Step] = []
+    if pair.site.contents.group:
+        guarding.append(units.GuardStandby(pair))
+    guarding.append(cluster.GuardProducts(pair.standby, products))
+    return guarding
 
 
 def steps(nodes: Sequence[Node], planned: SingleMachine) -> list[Step]:
@@ -276,25 +282,22 @@ def steps(nodes: Sequence[Node], planned: SingleMachine) -> list[Step]:
     nodes: both machines, with this one first.
     """
     active, standby = sorted(nodes, key=lambda node: node.name != planned.node)
-    leaving: list[Step] = [single.LeaveCluster(node, planned) for node in (standby, active)]
+    undoing: list[Step] = []
+    if planned.mirrors:
+        undoing.append(single.VerifyCopy(active, standby, planned))
+    undoing += [single.StopTimer(standby), single.StopTimer(active)]
     if planned.has_watchdog:
         # Keep Corosync running on the standby until the active node has left. Without the standby's
         # vote, the active node would reset itself if the witness were unreachable.
-        leaving = [watchdog.StopPacemaker(standby), *reversed(leaving)]
-    return [
-        *([single.VerifyCopy(active, standby, planned)] if planned.mirrors else []),
-        single.StopTimer(standby),
-        single.StopTimer(active),
-        *leaving,
-        *(
-            single.RemoveMirror(node, name)
-            for node in (active, standby)
-            for name in planned.mirrors
-        ),
-        single.WriteSiteUnit(active, planned),
-        single.StartSite(active, planned),
-        FinishUndo(nodes),
-    ]
+        undoing.append(watchdog.StopPacemaker(standby))
+        undoing += [single.LeaveCluster(active, planned), single.LeaveCluster(standby, planned)]
+    else:
+        undoing += [single.LeaveCluster(standby, planned), single.LeaveCluster(active, planned)]
+    for node in (active, standby):
+        undoing += [single.RemoveMirror(node, name) for name in planned.mirrors]
+    undoing += [single.WriteSiteUnit(active, planned), single.StartSite(active, planned)]
+    undoing.append(FinishUndo(nodes))
+    return undoing
 
 
 class FinishUndo(Step):
@@ -316,8 +319,7 @@ class FinishUndo(Step):
     def apply(self) -> None:
         """Remove the files, first on the other machine and then on this one."""
         for node, other in zip(self._nodes[::-1], self._nodes):
-            node.run(
-                f"mailha sync pair {other.name} --remove >/dev/null 2>&1 || :\n"
-                f"rm -f {contents.FILE} {DIRECTORY}/answers {RECORD}"
-            )
+            # An interrupted run may have removed the pairing already.
+            node.attempt(["mailha", "sync", "pair", other.name, "--remove"])
+            node.remove(contents.FILE, f"{DIRECTORY}/answers", RECORD)
         remove_keys(self._nodes)

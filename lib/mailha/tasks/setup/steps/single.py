@@ -9,13 +9,14 @@ removed.
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import dataclass, field
 from typing import Sequence
 
 from mailha.cluster import boot
 from mailha.common import errors
-from mailha.pair.node import Node
+from mailha.node.machine import Machine
+from mailha.pair.calls import remote
+from mailha.pair.node import Node, local
 from mailha.pair.paths import TESTED_DEVICES
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
@@ -34,6 +35,9 @@ BACKUP_DIRECTORY = "/var/backups/mailha"
 """Where each machine keeps the last cluster configuration."""
 
 LISTEN_TIMEOUT = 300.0
+
+NATIVE_SYSTEMCTL = ("env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl")
+"""A systemctl that ignores an init script with the name of the unit."""
 
 UNIT_TEXT = f"""\
 # Made by 'mailha setup --undo'.
@@ -149,11 +153,9 @@ class VerifyCopy(Step):
 
     def done(self) -> bool:
         """Return True if the standby has left the cluster, so its data cannot become newer."""
-        return (
-            not self._standby.exists(corosync.FILE)
-            or self._single.has_watchdog
-            and watchdog.StopPacemaker(self._standby).done()
-        )
+        if not self._standby.exists(corosync.FILE):
+            return True
+        return self._single.has_watchdog and watchdog.StopPacemaker(self._standby).done()
 
     def apply(self) -> None:
         """Raise errors.Failed unless the copy is up to date."""
@@ -171,10 +173,8 @@ class StopTimer(Step):
 
     def apply(self) -> None:
         """Stop and disable the timer."""
-        self.node.run(
-            f"systemctl stop {watch_settings.TIMER}\n"
-            f"systemctl disable --quiet {watch_settings.TIMER}"
-        )
+        self.node.run(["systemctl", "stop", watch_settings.TIMER])
+        self.node.run(["systemctl", "disable", "--quiet", watch_settings.TIMER])
 
 
 class LeaveCluster(Step):
@@ -197,34 +197,58 @@ class LeaveCluster(Step):
         if self._is_active:
             # Remove the relay for local mail first. Otherwise stopping the MTA resource would
             # start the relay, which uses a different queue.
-            self.node.run(programs.REMOVE_RELAY)
-        self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP_TIMEOUT)
-        for place in self._single.places:
-            if not self._is_active and self.node.test(f"mountpoint -q {shlex.quote(place)}"):
-                raise errors.Failed(
-                    f"{place} is still mounted on {self.node.name}",
-                    remedy="unmount it, and run 'mailha setup --undo' again",
-                )
+            self._remove_relay()
+        self.node.run(
+            ["systemctl", "stop", "pacemaker", "corosync"], timeout=2 * units.STOP_TIMEOUT
+        )
+        if not self._is_active:
+            self._require_unmounted()
         if self._single.has_watchdog:
             watchdog.disable(self.node)
         watchdog.remove(self.node)
         had_list = self.node.call(ports.remove)
         remove_secrets(self.node)
-        self.node.run(
-            f"""\
-for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
-    SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet $unit 2>/dev/null || :
-    systemctl disable --quiet $unit 2>/dev/null || :
-done
-mkdir -p -m 700 {BACKUP_DIRECTORY}
-[ ! -e {corosync.CIB}/cib.xml ] || cp --backup=numbered {corosync.CIB}/cib.xml {BACKUP_DIRECTORY}
-rm -f {corosync.CIB}/cib* {corosync.KEY} {TESTED_DEVICES}
-mv --backup=numbered {corosync.FILE} {BACKUP_DIRECTORY}; sync""",
-            timeout=units.RELOAD_TIMEOUT,
-        )
+        self._disable_cluster()
+        self._archive_configuration()
         if had_list and self._is_active:
             return f"warning: mailha no longer closes ports; check the firewall of {self.node.name}"
         return None
+
+    def _remove_relay(self) -> None:
+        self.node.run(["systemctl", "disable", "--quiet", "--now", "mailha-postfix", "mailha-exim"])
+        self.node.run(["rm", "-rf", programs.STANDBY_POSTFIX, programs.STANDBY_EXIM])
+
+    def _require_unmounted(self) -> None:
+        for place in self._single.places:
+            if self.node.succeeds(["mountpoint", "-q", place]):
+                raise errors.Failed(
+                    f"{place} is still mounted on {self.node.name}",
+                    remedy="unmount it, and run 'mailha setup --undo' again",
+                )
+
+    def _disable_cluster(self) -> None:
+        """Disable each unit and its init script. Either one may be missing."""
+        for unit in (boot.UNIT, "corosync-qdevice", "pacemaker", "corosync"):
+            disable = ["disable", "--quiet", unit]
+            self.node.attempt([*NATIVE_SYSTEMCTL, *disable], timeout=units.RELOAD_TIMEOUT)
+            self.node.attempt(["systemctl", *disable], timeout=units.RELOAD_TIMEOUT)
+
+    def _archive_configuration(self) -> None:
+        """Keep the CIB and corosync.conf, which moves last because done() checks it."""
+        node = self.node
+        node.make_directory(BACKUP_DIRECTORY, 0o700)
+        names = node.names(corosync.CIB)
+        if "cib.xml" in names:
+            node.run(["cp", "--backup=numbered", f"{corosync.CIB}/cib.xml", BACKUP_DIRECTORY])
+        cib_files = [f"{corosync.CIB}/{name}" for name in names if name.startswith("cib")]
+        node.remove(*cib_files, corosync.KEY, TESTED_DEVICES)
+        _archive(node, corosync.FILE)
+
+
+def _archive(node: Node, path: str) -> None:
+    """Move a file to BACKUP_DIRECTORY, and flush all changes."""
+    node.run(["mv", "--backup=numbered", path, BACKUP_DIRECTORY])
+    node.run(["sync"], timeout=units.RELOAD_TIMEOUT)
 
 
 class RemoveMirror(Step):
@@ -241,22 +265,16 @@ class RemoveMirror(Step):
 
     def apply(self) -> str | None:
         """Remove the resource. Raises errors.Failed if its device is in use."""
-        name = shlex.quote(self._resource)
-        self.node.run(f"! drbdadm status {name} >/dev/null 2>&1 || drbdadm down {name}")
+        if drbd.is_up(self.node, self._resource):
+            self.node.run(["drbdadm", "down", self._resource])
         # Only warn if this fails: a broken disk on the standby must not keep the mail down.
-        is_wiped = self.node.test(
-            f"drbdadm -- --force wipe-md {name}", timeout=drbd.METADATA_TIMEOUT
+        is_wiped = self.node.succeeds(
+            ["drbdadm", "--", "--force", "wipe-md", self._resource], timeout=drbd.METADATA_TIMEOUT
         )
-        self.node.run(
-            f"mv --backup=numbered {shlex.quote(resource_file(self._resource))} "
-            f"{BACKUP_DIRECTORY}; sync",
-            timeout=units.RELOAD_TIMEOUT,
-        )
-        return (
-            None
-            if is_wiped
-            else "warning: cannot remove the metadata; never use this disk with DRBD again"
-        )
+        _archive(self.node, resource_file(self._resource))
+        if not is_wiped:
+            return "warning: cannot remove the metadata; never use this disk with DRBD again"
+        return None
 
 
 class WriteSiteUnit(Step):
@@ -270,7 +288,7 @@ class WriteSiteUnit(Step):
 
     def done(self) -> bool:
         """Return True if the unit is enabled."""
-        return self.node.test(f"systemctl is-enabled --quiet {SINGLE_UNIT}")
+        return self.node.succeeds(["systemctl", "is-enabled", "--quiet", SINGLE_UNIT])
 
     def apply(self) -> None:
         """Write the script, the unit, and the drop-in of each service."""
@@ -278,15 +296,38 @@ class WriteSiteUnit(Step):
             self.node.back_up(path)
         self.node.write(SCRIPT, self._single.script, 0o755)
         self.node.write(contents.SINGLE_FILE, UNIT_TEXT)
-        self.node.run(
-            f"""umask 022; text=$(cat); cd {guards.DIRECTORY}
-for unit in {shlex.join(self._single.guarded)}; do
-    mkdir -p "$unit.d"; printf '%s\\n' "$text" >"$unit.d/{DROP_IN}"
-done
-sync; systemctl enable --quiet {SINGLE_UNIT}""",
-            stdin=DROP_IN_TEXT,
-            timeout=units.RELOAD_TIMEOUT,
-        )
+        self.node.call(_write_drop_ins, names=self._single.guarded, timeout=units.RELOAD_TIMEOUT)
+        self.node.run(["sync"], timeout=units.RELOAD_TIMEOUT)
+        self.node.run(["systemctl", "enable", "--quiet", SINGLE_UNIT], timeout=units.RELOAD_TIMEOUT)
+
+
+@remote("single.write_drop_ins")
+def _write_drop_ins(machine: Machine, names: Sequence[str]) -> None:
+    node = local(machine)
+    for name in names:
+        node.write(f"{guards.DIRECTORY}/{name}.d/{DROP_IN}", DROP_IN_TEXT)
+
+
+@remote("single.enable_units")
+def _enable_units(machine: Machine, names: Sequence[str]) -> None:
+    """Make units start at boot. A masked or missing unit is skipped; its start reports it."""
+    node = local(machine)
+    for name in names:
+        if _unit_file_state(node, name) == "enabled":
+            continue
+        # Enable an init script only if the service has no native unit.
+        enable = ["enable", "--quiet", "--no-reload", "--", name]
+        if not node.succeeds([*NATIVE_SYSTEMCTL, *enable]):
+            node.attempt(["systemctl", *enable])
+        if _unit_file_state(node, name) == "static":
+            node.run(
+                ["systemctl", "add-wants", "--quiet", "--no-reload", "multi-user.target", name]
+            )
+
+
+def _unit_file_state(node: Node, name: str) -> str:
+    """Return a state such as "enabled". systemctl's exit code only repeats it."""
+    return node.attempt(["systemctl", "is-enabled", name]).stdout.strip()
 
 
 class StartSite(Step):
@@ -305,19 +346,10 @@ class StartSite(Step):
     def apply(self) -> str | None:
         """Enable and start the units. Raises errors.Failed if a mail port stays closed."""
         single = self._single
-        self.node.run(
-            f"""mailha guards off --all >/dev/null
-for unit in {shlex.join(single.units)}; do
-    ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx enabled || continue
-    # Enable an init script only if the service has no native unit.
-    SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --no-reload -- "$unit" 2>/dev/null ||
-        systemctl enable --quiet --no-reload -- "$unit" || :
-    ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx static ||
-        systemctl add-wants --quiet --no-reload multi-user.target "$unit"
-done
-sync; systemctl daemon-reload""",
-            timeout=units.STOP_TIMEOUT,
-        )
+        self.node.run(["mailha", "guards", "off", "--all"], timeout=units.STOP_TIMEOUT)
+        self.node.call(_enable_units, names=single.units, timeout=units.STOP_TIMEOUT)
+        self.node.run(["sync"], timeout=units.STOP_TIMEOUT)
+        self.node.run(["systemctl", "daemon-reload"], timeout=units.STOP_TIMEOUT)
         if units.start(self.node, [SINGLE_UNIT]):
             raise errors.Failed(
                 f"the mail service is down: {SINGLE_UNIT} failed on {self.node.name}",
@@ -329,12 +361,8 @@ sync; systemctl daemon-reload""",
                 f"nothing is listening on port {self._closed_ports()[0]} of {self.node.name}",
                 remedy="see 'systemctl --failed' there; then run 'mailha setup --undo' again",
             )
-        return (
-            "\n".join(
-                f"warning: {name} did not start; see 'journalctl -u {name}'" for name in failed
-            )
-            or None
-        )
+        lines = [f"warning: {name} did not start; see 'journalctl -u {name}'" for name in failed]
+        return "\n".join(lines) or None
 
     def _closed_ports(self) -> list[int]:
         return sorted(set(self._single.ports) - listening(self.node))
@@ -342,4 +370,5 @@ sync; systemctl daemon-reload""",
 
 def listening(node: Node) -> set[int]:
     """Return the TCP ports on which any process is listening."""
-    return {int(row.split()[3].rpartition(":")[2]) for row in node.run("ss -Hltn").splitlines()}
+    rows = node.run(["ss", "-Hltn"]).splitlines()
+    return {int(row.split()[3].rpartition(":")[2]) for row in rows}
