@@ -9,11 +9,13 @@ from __future__ import annotations
 import contextlib
 import time
 
+from fake_pair import isolation
 from fake_pair.registry import on, program, remote, replaces, script
 
 import mailha
 from mailha.alerts import events
 from mailha.cluster import quorum
+from mailha.console import questions
 from mailha.site import watch_settings
 from mailha.site.model import ALERT_PROGRAM
 from mailha.steps import corosync
@@ -42,6 +44,12 @@ def version(machine, command):
 @program("hostname", "-s")
 def host_name(machine, command):
     return f"{machine.name}\n"
+
+
+@replaces("mailha.tasks.setup.session.load")
+def load_answers(path):
+    machine = isolation.current_pair().processes[-1].machine
+    return questions.load(str(machine.path(path)))
 
 
 @remote("lock.holder")
