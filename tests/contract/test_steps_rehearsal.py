@@ -49,4 +49,4 @@ def test_failed_unit_is_explained_at_once_and_an_accepted_message_is_kept(machin
 
     assert "a message reached /var/vmail/anna/new during the rehearsal" in said[-1]
     assert alice.sh(f"find {accepted_mail.SAVED} -type f -exec cat {{}} +") == "Subject: accepted"
-    assert not any(node.query("findmnt --source /dev/san") for node in pair.nodes)
+    assert not any(node.succeeds(["findmnt", "--source", "/dev/san"]) for node in pair.nodes)

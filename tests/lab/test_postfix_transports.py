@@ -83,7 +83,7 @@ def test_new_mail_does_not_wait_for_deferred_mail(machine, own, others, transpor
     machine.path("/tmp/server.py").write_text(SERVER)
     machine.path("/tmp/send.py").write_text(SEND)
     run("postconf -M 'kopano/unix=kopano unix - - n - - lmtp'; postconf -F '*/unix/chroot=n'\n"
-        + programs.with_variables(programs.POSTFIX.configure, "127.0.0.1", []) + "postfix start")
+        f"address=127.0.0.1 nodes=\n{programs.POSTFIX.configure}postfix start")
     try:
         run("python3 /tmp/send.py 3")
         wait_for("the refusals", lambda: log().count("status=deferred") == 3)

@@ -128,8 +128,10 @@ def test_single_server_restarts_only_before_the_commit(monkeypatch, is_committed
     pair.standby.outputs[""] = NodeUnreachable("alice does not answer")
     monkeypatch.setattr(move.MigrationPlan, "pair", lambda plan, machine: pair)
     monkeypatch.setattr(move, "STANDBY_TIMEOUT", -1)
-    for path in (move.PLAN, move.STOPPED, *[move.COMMITTED] * is_committed):
+    for path in (move.PLAN, move.STOPPED):
         machine.files.put(path, PLAN.to_json().encode())
+    if is_committed:
+        machine.files.put(move.COMMITTED, b"")
     move.roll_back(machine, print)
     assert not pair.active.ran if is_committed else \
         "systemctl start -- redis.service" in pair.active.log

@@ -16,6 +16,7 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
+from mailha.pair.cluster import MODIFY
 from mailha.services.contents import Contents
 from mailha.site import model
 from mailha.steps import cluster, runner
@@ -37,10 +38,11 @@ def running(*more):
     """Return a manually configured pair. more: further actions that Pacemaker would run."""
     document = configuration(resources=MAIL)
     outputs = {"ip -json": "[]", "--scope configuration": document.decode(),
-               "mountpoint": errors.Failed("no")}
+               "mountpoint": errors.Failed("no"), "list-unit-files": "postfix.service enabled"}
     site = model.site_from_configuration(cib.parse(document), Contents())
     return model.Pair(site, ScriptedNode("bob", {
-        "df ": "  500 /var/lib/cyrus", "crm_simulate": graph(*PLANNED, *more), "--locate": "bob",
+        "df ": "Avail Mounted on\n  500 /var/lib/cyrus", "--locate": "bob",
+        f"cat {cluster.GRAPH}": graph(*PLANNED, *more),
         f"cat {cluster.DRAFT}": "<cib/>", **outputs}), ScriptedNode("alice", outputs))
 
 
@@ -49,13 +51,13 @@ def add(pair):
 
 
 def is_loaded(pair):
-    return any(script.startswith(cluster.MODIFY) for script in pair.active.ran)
+    return any(script.startswith(" ".join(MODIFY)) for script in pair.active.ran)
 
 
 def test_postfix_gets_the_disk_and_the_address_of_the_mail():
     pair = running()
     add(pair)
-    [patch] = [script for script in pair.active.ran if script.startswith(cluster.MODIFY)]
+    [patch] = [script for script in pair.active.ran if script.startswith(" ".join(MODIFY))]
     for part in ('name="queue_dir" value="/var/lib/cyrus/postfix"',
                  'score="INFINITY" rsc="postfix" with-rsc="ip"',
                  'kind="Mandatory" first="ip" then="postfix"',
@@ -72,7 +74,7 @@ def test_nothing_is_changed_if_another_resource_would_move():
 
 
 @pytest.mark.parametrize("outputs, why", [
-    ({"command -v postconf": errors.Failed("")}, "Postfix is not installed on alice"),
+    ({"sh postconf": errors.Failed("")}, "Postfix is not installed on alice"),
     ({"mountpoint": "yes"}, "/var/spool/postfix on alice is a separate file system")])
 def test_node_that_cannot_run_postfix_is_refused(outputs, why):
     pair = running()
@@ -81,28 +83,29 @@ def test_node_that_cannot_run_postfix_is_refused(outputs, why):
         add(pair)
 
 
-SASLAUTHD = "/run/saslauthd /var/spool/postfix/var/run/saslauthd bind"
+SASLAUTHD = "/run/saslauthd /var/spool/postfix/var/run/saslauthd none bind"
 
 
 def with_bind_mount():
     pair = running()
-    pair.active.outputs = {"mountpoint -q /var/spool/postfix/": "", "-v queue=": SASLAUTHD,
-                           "stat -L": "-o root -g sasl -m 710", **pair.active.outputs}
+    pair.active.outputs = {"mountpoint -q /var/spool/postfix/": "", "cat /etc/fstab": SASLAUTHD,
+                           "stat -L": "root:sasl:710", **pair.active.outputs}
     return pair
 
 
 def test_the_standby_gets_the_mounts_of_the_chroot():
     pair = with_bind_mount()
-    pair.standby.outputs = {"source=": "", **pair.standby.outputs}
+    pair.standby.outputs = {"test -e /run/saslauthd": errors.Failed(""), **pair.standby.outputs}
     add(pair)
     assert "install -d -o root -g sasl -m 710" in pair.standby.log
-    assert 'edit /etc/fstab append "$source $target none "bind,nofail' in pair.standby.log
-    pair.standby.outputs["-v queue="] = f"{SASLAUTHD},nofail"
+    assert f"/etc/fstab append {SASLAUTHD},nofail 0 0" in pair.standby.log
+    pair.standby.outputs["cat /etc/fstab"] = f"{SASLAUTHD},nofail"
     assert CopyQueueMounts(pair).done()
 
 
 def test_a_mount_that_fails_on_the_standby_is_a_warning():
     pair = with_bind_mount()
+    pair.standby.outputs["mount -o"] = errors.Failed("permission denied")
     assert "warning: bob binds /run/saslauthd to " in CopyQueueMounts(pair).apply()
 
 
@@ -113,7 +116,7 @@ def test_postfix_runs_as_before_if_it_cannot_start_on_the_disk():
         add(pair)
     assert not is_loaded(pair)
     for node in pair.nodes:
-        assert "systemctl start $unit" in "".join(node.ran[-2:])
+        assert "systemctl start postfix.service" in "".join(node.ran[-2:])
 
 
 def test_failed_postfix_restart_is_reported():

@@ -52,8 +52,10 @@ MODULES = {
     "skeleton": "mailha.steps.skeleton",
     "source_mounts": "mailha.site.source_mounts",
     "survey": "mailha.site.survey",
+    "undo": "mailha.tasks.setup.undo",
     "unit_failures": "mailha.site.unit_failures",
     "units": "mailha.steps.units",
+    "users": "mailha.steps.users",
     "watch_timer": "mailha.steps.watch_timer",
     "witness": "mailha.tasks.setup.steps.vote",
 }

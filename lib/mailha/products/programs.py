@@ -3,9 +3,9 @@
 
 Most programs need no row: databases, directory servers, filters and web servers run unchanged from
 the mail disk. The scripts are sh scripts, and are safe to run repeatedly. They get the floating
-address in $address and the fixed addresses of both nodes in $nodes. The standby scripts also get
-$origin, the domain that Postfix on the active node appends to "root". The configure scripts change
-a file only with postconf or with `edit` (mailha.node.editor).
+address in $address. The configure scripts also get the fixed addresses of both nodes in $nodes, and
+change a file only with postconf or with `edit` (mailha.node.editor). The standby scripts also get
+$origin, the domain that Postfix on the active node appends to "root".
 
 A second table, DUMPS, lists the databases that a backup must dump, because their files cannot be
 copied while they are running.
@@ -13,9 +13,8 @@ copied while they are running.
 
 from __future__ import annotations
 
-import shlex
-from fnmatch import fnmatch
-from typing import Iterable, NamedTuple, Sequence
+import fnmatch
+from typing import NamedTuple, Sequence
 
 from mailha.services.contents import Contents
 
@@ -66,11 +65,9 @@ STANDBY_POSTFIX, STANDBY_EXIM = "/etc/mailha/postfix", "/etc/mailha/exim.conf"
 STANDBY_POSTFIX_FILE = f"{STANDBY_POSTFIX}/main.cf"
 TRUSTED_TABLE = "/etc/postfix/mailha-nodes.cidr"
 
-READ_ORIGIN = """\
-origin=$(postconf -xh myorigin)
-# In Debian it may be the name of a file.
-case $origin in /*) head -n 1 "$origin" ;; *) echo "$origin" ;; esac"""
-"""A script that prints the value for $origin."""
+CONFIGURE_VARIABLES = "address=$1 nodes=$2\n"
+STANDBY_VARIABLES = "address=$1 origin=$2\n"
+"""The first line of each kind of script, which names its arguments."""
 
 SET_ORIGIN = f"""\
 # The active node has no mailbox or alias for root@<name of this node>. Some programs, such as
@@ -334,20 +331,10 @@ TABLE = (
     OTHER_MTAS,
 )
 
+RELAY_UNITS = ("mailha-postfix", "mailha-exim")
+"""The units that the standby scripts enable."""
 
-# Scripts that the setup steps use to query and control the MTA and the standby's local mail relay
-
-IS_RELAY_ENABLED = (
-    "systemctl is-enabled --quiet mailha-postfix || systemctl is-enabled --quiet mailha-exim"
-)
-
-READ_RELAY_ORIGIN = f"postconf -c {STANDBY_POSTFIX} -nh myorigin"
-CHANGE_RELAY_ORIGIN = f"{SET_ORIGIN}systemctl try-restart mailha-postfix"
-
-REMOVE_RELAY = (
-    "systemctl disable --quiet --now mailha-postfix mailha-exim\n"
-    f"rm -rf {STANDBY_POSTFIX} {STANDBY_EXIM}"
-)
+CHANGE_RELAY_ORIGIN = f"origin=$1\n{SET_ORIGIN}systemctl try-restart mailha-postfix"
 
 
 class Dump(NamedTuple):
@@ -417,20 +404,11 @@ $client --rdb "$file"
 
 def rows_for_site(site: Contents) -> list[Program]:
     """Return the rows that apply to a site."""
-    return [
-        row
-        for row in TABLE
-        if row.agent in site.guarded.values()
-        or any(fnmatch(unit.name, pattern) for unit in site.units for pattern in row.units)
-    ]
+    return [row for row in TABLE if _applies(row, site)]
 
 
-def with_variables(text: str, address: str, nodes: Iterable[str], origin: str = "") -> str:
-    """Return a script from the table, preceded by its variable definitions.
-
-    nodes: the fixed addresses of the nodes.
-    """
-    return (
-        f"address={shlex.quote(address)}; nodes={shlex.quote(' '.join(nodes))}; "
-        f"origin={shlex.quote(origin)}\n{text}"
-    )
+def _applies(row: Program, site: Contents) -> bool:
+    if row.agent in site.guarded.values():
+        return True
+    names = [unit.name for unit in site.units]
+    return any(fnmatch.filter(names, pattern) for pattern in row.units)

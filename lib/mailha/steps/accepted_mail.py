@@ -52,7 +52,8 @@ def record(pair: Pair, queues: Sequence[str], since: int, tests: Sequence[tuple[
 
 def forget(original: Node) -> None:
     """Record that the copy needs no search."""
-    original.run(f"rm -f {RECORD}; sync {DIRECTORY}")
+    original.remove(RECORD)
+    original.run(["sync", DIRECTORY])
 
 
 class SaveAcceptedMail(Uncommitted):
@@ -66,9 +67,8 @@ class SaveAcceptedMail(Uncommitted):
     def apply(self) -> str | None:
         """Save the messages on the original node, and say where they are."""
         with data.mounted(self.pair):
-            places = self.node.call(
-                save, timeout=data.COPY_TIMEOUT, **json.loads(self.node.run(f"cat {RECORD}"))
-            )
+            arguments = json.loads(self.node.run(["cat", RECORD]))
+            places = self.node.call(save, timeout=data.COPY_TIMEOUT, **arguments)
         forget(self.node)
         if not places:
             return None

@@ -32,8 +32,6 @@ from mailha.steps.transitions import SERVING_TIMEOUT, SIMULATION_TIMEOUT
 DRAFT = f"{DIRECTORY}/new.xml"
 """A copy of the CIB with the patch applied."""
 
-MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"  # LEGACY
-
 GRAPH = f"{DIRECTORY}/graph"
 """The scheduler's plan for DRAFT."""
 

@@ -14,22 +14,22 @@ import glob
 import itertools
 import os
 import re
-import shlex
 from contextlib import suppress
 from typing import Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node import editor
+from mailha.node.commands import ChildFailed
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.copying import rsync
-from mailha.pair.node import Node
+from mailha.pair.node import NO_SUCH_PROGRAM, Node
 from mailha.pair.paths import BACKUP_SUFFIX, KEY, KNOWN_HOSTS
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.products.programs import Program
-from mailha.services import contents
+from mailha.services import contents, guards
 from mailha.services.contents import Contents
 from mailha.site import senders
 from mailha.site.model import Pair
@@ -67,6 +67,11 @@ _is_unused = matcher(
         "/var/lib/mailha*",
     )
 )
+_NETWORK = re.compile(rb"[\d.]+/(?!32)\d\d?\b")
+"""An address with a prefix length other than /32, which means a whole network."""
+
+_MAIL_SETTINGS = re.compile(r"/etc/(dovecot|postfix|exim|kopano|courier|saslauthd|sssd|nslcd)")
+_LOOKUP = re.compile(rb"ldap|sql|dbname|search_base")
 _SERVER = re.compile(rb"(?:\bldaps?://|(?:\b|_)hosts?\s*=\s*[\"']?(?:inet:)?)([\w.-]+)")
 
 
@@ -104,13 +109,12 @@ def bound_files(
         "", node_identity.read_identity(machine, contents.parse(listed).floating).addresses
     )
     peer = node_identity.Identity("", others)
-    # Ignore an address with a prefix length other than /32, because it means a whole network.
-    return {
-        path: address
-        for path, text in _copied_text_files(machine, listed)
-        for address in [local.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
-        if address and not peer.found_in(text) and not is_leftover(path)
-    }
+    bound = {}
+    for path, text in _copied_text_files(machine, listed):
+        address = local.found_in(_NETWORK.sub(b"", text))
+        if address and not peer.found_in(text) and not is_leftover(path):
+            bound[path] = address
+    return bound
 
 
 @remote("configuration.node_specific_files")
@@ -138,17 +142,17 @@ def exclude_node_specific_files(pair: Pair) -> list[str]:
         node.call(node_specific_files, listed=listed.to_json(), timeout=SCAN_TIMEOUT)
         for node in pair.nodes
     )
-    paths = [
-        path
-        for path in first
-        if path in second
-        and len({node.run(f"sha256sum <{shlex.quote(path)}") for node in pair.nodes}) > 1
-    ]
+    paths = [path for path in first if path in second and _differs(pair, path)]
     pair.site.contents = listed._replace(
         machine=sorted({*listed.machine, *paths}),
         excluded=sorted({*listed.excluded, *(glob.escape(path) for path in paths)}),
     )
     return paths
+
+
+def _differs(pair: Pair, path: str) -> bool:
+    command = ["sha256sum", "--", path]
+    return pair.active.run(command) != pair.standby.run(command)
 
 
 @remote("configuration.own_files")
@@ -194,58 +198,50 @@ def remote_servers(machine: Machine, listed: str) -> list[str]:
     The open connections may not show every server, because they can be short-lived. So the
     settings of the mail programs are searched as well.
     """
-    names = {
-        os.fsdecode(name)
-        for path, text in _copied_text_files(machine, listed)
-        if re.match(r"/etc/(dovecot|postfix|exim|kopano|courier|saslauthd|sssd|nslcd)", path)
-        and re.search(rb"ldap|sql|dbname|search_base", os.fsencode(path) + text)
-        for name in _SERVER.findall(text)
-    }
+    addresses: set[str] = set()
+    for name in _configured_servers(machine, listed) | _connected_servers(machine):
+        result = machine.children.run(["getent", "ahosts", "--", name], timeout=60, accept=(0, 2))
+        addresses.update(row.split()[0] for row in os.fsdecode(result.stdout).splitlines())
+    addresses -= machine.sockets.local_addresses()
+    return sorted(address for address in addresses if not address.startswith(("127.", "0.")))
+
+
+def _configured_servers(machine: Machine, listed: str) -> set[str]:
+    names: set[str] = set()
+    for path, text in _copied_text_files(machine, listed):
+        if _MAIL_SETTINGS.match(path) and _LOOKUP.search(os.fsencode(path) + text):
+            names.update(map(os.fsdecode, _SERVER.findall(text)))
+    return names
+
+
+def _connected_servers(machine: Machine) -> set[str]:
     ports = " or ".join(f"dport = :{port}" for port in (88, 389, 636, 3268, 3306, 5432, 6379))
     table = machine.children.run(["ss", "-Htna", f"( {ports} )"], timeout=30).stdout
-    names |= {
+    return {
         row.split()[-1].rpartition(":")[0].strip("[]").removeprefix("::ffff:")
         for row in os.fsdecode(table).splitlines()
     }
-    addresses = {
-        row.split()[0]
-        for name in names
-        for row in os.fsdecode(
-            machine.children.run(["getent", "ahosts", "--", name], timeout=60, accept=(0, 2)).stdout
-        ).splitlines()
-    }
-    return sorted(
-        address
-        for address in addresses - machine.sockets.local_addresses()
-        if not address.startswith(("127.", "0."))
-    )
 
 
 def fixed_addresses(pair: Pair) -> list[str]:
     """Return the IPv4 addresses of both nodes."""
-    return [
-        address
-        for node in pair.nodes
-        for card in corosync.cards(node)
-        for address in [str(card.interface.ip)]
-        if address != pair.site.ip
-    ]
+    addresses = []
+    for node in pair.nodes:
+        addresses += [str(card.interface.ip) for card in corosync.cards(node)]
+    return [address for address in addresses if address != pair.site.ip]
 
 
 def configure(pair: Pair, rows: Sequence[Program]) -> str:
     """Apply the given rows of the program table on the active node; return their warnings."""
-    node_addresses = fixed_addresses(pair)
+    arguments = (pair.site.ip, " ".join(fixed_addresses(pair)))
     warnings: list[str] = []
     if programs.POSTFIX in rows or programs.EXIM in rows:
         warnings += pair.active.call(senders.remarks_before_binding, sources=[pair.site.ip])
     with edited_files.preserved(pair.active, files_of(rows)):
-        for script in [row.configure for row in rows if row.configure]:
-            warnings.append(
-                pair.active.run_editor(
-                    programs.with_variables(script, pair.site.ip, node_addresses),
-                    timeout=SCAN_TIMEOUT,
-                )
-            )
+        for row in rows:
+            if row.configure:
+                script = programs.CONFIGURE_VARIABLES + row.configure
+                warnings.append(pair.active.run_editor(script, *arguments, timeout=SCAN_TIMEOUT))
     return "\n".join(filter(None, warnings))
 
 
@@ -299,7 +295,12 @@ def _selected(machine: Machine, listed: str) -> list[str]:
     return [*scan.entries, *large]
 
 
-@remote("configuration.remove_others")
+@remote("configuration.make_way")
+def _make_way(machine: Machine, listed: str, paths: Sequence[str], links: Sequence[str]) -> None:
+    _remove_others(machine, listed, paths)
+    _make_way_for_links(machine, links)
+
+
 def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
     """Move away the files that only this node has in the site's package directories."""
     site, selected = contents.parse(listed), set(paths)
@@ -309,7 +310,6 @@ def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
             _move_away(machine, path)
 
 
-@remote("configuration.make_way_for_links")
 def _make_way_for_links(machine: Machine, links: Sequence[str]) -> None:
     """Move away each local directory whose path is a symbolic link on the other node."""
     for path in links:
@@ -331,16 +331,8 @@ def _move_away(machine: Machine, path: str) -> None:
             safe_paths.parent(OVERWRITTEN, path) as (target, name),
         ):
             opened = f"/proc/{os.getpid()}/fd"
-            machine.children.run(
-                [
-                    "mv",
-                    "-T",
-                    "--backup=numbered",
-                    f"{opened}/{source}/{name}",
-                    f"{opened}/{target}/{name}",
-                ],
-                timeout=SCAN_TIMEOUT,
-            )
+            paths = [f"{opened}/{source}/{name}", f"{opened}/{target}/{name}"]
+            machine.children.run(["mv", "-T", "--backup=numbered", *paths], timeout=SCAN_TIMEOUT)
     except OSError as error:
         raise failure("move", f"{path} to {OVERWRITTEN}", error) from None
 
@@ -355,62 +347,68 @@ def _receive_accounts(machine: Machine, listed: str, text: str) -> list[str]:
     return accounts.receive(machine, contents.parse(listed), text)
 
 
+@remote("configuration.activate")
+def _activate(machine: Machine) -> None:
+    """Make the system use the files that have arrived."""
+
+    def succeeds(*argv: str) -> bool:
+        with suppress(ChildFailed):
+            machine.children.run(argv, timeout=SCAN_TIMEOUT)
+            return True
+        return False
+
+    guards.repair_order(machine)  # a unit file may have arrived after its guard
+    machine.systemd.reload(timeout=SCAN_TIMEOUT)
+    # These also fail because of files that have nothing to do with the site.
+    succeeds("systemd-tmpfiles", "--create")
+    succeeds("ldconfig")
+    if succeeds("systemctl", "is-active", "--quiet", "apparmor"):
+        succeeds("systemctl", "reload", "apparmor")
+    machine.children.run(["sync"], timeout=SCAN_TIMEOUT)
+
+
 def copy(pair: Pair, site: Contents) -> str:
     """Copy the site's configuration and accounts to the standby. Return any warnings."""
     active, standby, listed = pair.active, pair.standby, site.to_json()
-    selected = active.call(_selected, listed=listed, timeout=SCAN_TIMEOUT)
-    # A later copy must not replace the standby's own files, which the first one has saved.
-    suffix = standby.run(f"[ ! -e {OVERWRITTEN} ] || date +.%FT%T; mkdir -p -m 700 {OVERWRITTEN}")
     own = standby.call(_own_files, listed=listed)
-    kept = {*own, *selection.ancestors(own)}
-    # rsync still copies the attributes of a directory in which it has a file to copy.
-    selected = [path for path in selected if path not in kept and not is_within(path, own)]
-    standby.call(_remove_others, listed=listed, paths=[*selected, *kept], timeout=SCAN_TIMEOUT)
-    standby.call(
-        _make_way_for_links,
-        timeout=SCAN_TIMEOUT,
-        links=[path for path in site.files if not path.endswith("/") and path not in kept],
-    )
-    # Owners are copied by name, because operating system accounts keep their own ids.
-    rsync(
-        active,
-        standby,
-        [
-            "-dlptgoAXR",
-            "--from0",
-            "--files-from=-",
-            "--ignore-missing-args",
-            "--checksum",
-            "--force",
-            "--backup",
-            f"--backup-dir={OVERWRITTEN}",
-            f"--suffix={suffix}",
-        ],
-        "/",
-        "/",
-        stdin="\0".join(selected),
-        timeout=COPY_TIMEOUT,
-    )
-    failures = standby.call(
-        skeleton.create,
-        timeout=SCAN_TIMEOUT,
-        copies=active.call(skeleton.collect, timeout=SCAN_TIMEOUT),
-    )
+    _copy_files(pair, site, own)
+    empty_copies = active.call(skeleton.collect, timeout=SCAN_TIMEOUT)
+    failures = standby.call(skeleton.create, copies=empty_copies, timeout=SCAN_TIMEOUT)
     host_names.record(pair)
-    warnings = standby.call(
-        _receive_accounts, listed=listed, text=active.call(_accounts, listed=listed)
-    )
+    snapshot = active.call(_accounts, listed=listed)
+    warnings = standby.call(_receive_accounts, listed=listed, text=snapshot)
     warnings += _conflicts(pair, listed, own)
     if failures:
         warnings.append(f"warning: cannot create {errors.join_names(failures)}")
-    standby.call(units.repair_guards)
-    standby.run(
-        "systemctl daemon-reload; systemd-tmpfiles --create >/dev/null 2>&1 || :\n"
-        "ldconfig || :; ! systemctl is-active --quiet apparmor || systemctl reload apparmor"
-        " || :; sync",
-        timeout=SCAN_TIMEOUT,
-    )
+    standby.call(_activate, timeout=SCAN_TIMEOUT)
     return "\n".join(warnings)
+
+
+def _copy_files(pair: Pair, site: Contents, own: dict[str, str]) -> None:
+    """Copy all files but the standby's own. The files that they replace go to OVERWRITTEN."""
+    active, standby, listed = pair.active, pair.standby, site.to_json()
+    selected = active.call(_selected, listed=listed, timeout=SCAN_TIMEOUT)
+    suffix = _prepare_backup(standby)
+    kept = {*own, *selection.ancestors(own)}
+    # rsync still copies the attributes of a directory in which it has a file to copy.
+    selected = [path for path in selected if path not in kept and not is_within(path, own)]
+    links = [path for path in site.files if not path.endswith("/") and path not in kept]
+    standby.call(
+        _make_way, listed=listed, paths=[*selected, *kept], links=links, timeout=SCAN_TIMEOUT
+    )
+    # Owners are copied by name, because operating system accounts keep their own ids.
+    options = ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args", "--checksum"]
+    options += ["--force", "--backup", f"--backup-dir={OVERWRITTEN}", f"--suffix={suffix}"]
+    rsync(active, standby, options, "/", "/", stdin="\0".join(selected), timeout=COPY_TIMEOUT)
+
+
+def _prepare_backup(standby: Node) -> str:
+    """Create OVERWRITTEN, and return the suffix for the files that this copy puts there."""
+    if standby.exists(OVERWRITTEN):
+        # A later copy must not replace the standby's own files, which the first one has saved.
+        return standby.run(["date", "+.%FT%T"])
+    standby.make_directory(OVERWRITTEN, 0o700)
+    return ""
 
 
 class CopyConfiguration(Uncommitted):
@@ -437,11 +435,7 @@ class PairNodes(Step):
 
     def done(self) -> bool:
         """Return True if each node can reach the other one with its key."""
-        return all(
-            node.exists(f"{peers.PEERS}/{peer.name}")
-            and node.test(f"mailha sync pair {peer.name} --list")
-            for node, peer in ((self.node, self._peer), (self._peer, self.node))
-        )
+        return _reaches(self.node, self._peer) and _reaches(self._peer, self.node)
 
     def apply(self) -> None:
         """Pair the nodes, using setup's SSH login."""
@@ -453,40 +447,31 @@ class PairNodes(Step):
         )
         # config-sync does not read ssh_config, where the login may have its address and port.
         address, port = _ssh_destination(self.node, self._peer.address)
-        self.node.run(
-            shlex.join(
-                [
-                    "mailha",
-                    "sync",
-                    "pair",
-                    self._peer.name,
-                    "--address",
-                    address,
-                    "--port",
-                    port,
-                    "--own-port",
-                    _sshd_port(self.node, port),
-                    "--login",
-                    self._peer.address,
-                    *(f"--ssh-option={option}" for option in options),
-                ]
-            )
-        )
+        command = ["mailha", "sync", "pair", self._peer.name, "--address", address, "--port", port]
+        command += ["--own-port", _sshd_port(self.node, port), "--login", self._peer.address]
+        command += [f"--ssh-option={option}" for option in options]
+        self.node.run(command)
+
+
+def _reaches(node: Node, peer: Node) -> bool:
+    if not node.exists(f"{peers.PEERS}/{peer.name}"):
+        return False
+    return node.succeeds(["mailha", "sync", "pair", peer.name, "--list"])
 
 
 def _ssh_destination(node: Node, address: str) -> tuple[str, str]:
     """Return the host and the port to which ssh connects for an address."""
-    output = node.query(shlex.join(["ssh", "-G", "-l", "root", "--", address]))
+    output = node.run(["ssh", "-G", "-l", "root", "--", address])
     settings = dict(re.findall(r"(?m)^(hostname|port) (\S+)$", output))
     return settings.get("hostname", address), settings.get("port", str(peers.SSH_PORT))
 
 
 def _sshd_port(node: Node, preferred: str) -> str:
     """Return a port of a node's SSH server, for which systemd may listen."""
-    output = node.query(
-        "if systemctl is-active --quiet ssh.socket; then "
-        "systemctl show --property=Listen ssh.socket; else sshd -T; fi"
-    )
+    if node.succeeds(["systemctl", "is-active", "--quiet", "ssh.socket"]):
+        output = node.run(["systemctl", "show", "--property=Listen", "ssh.socket"])
+    else:
+        output = node.attempt(["sshd", "-T"]).stdout  # fails without /run/sshd, or without OpenSSH
     ports: list[str] = re.findall(
         r"(?m)^(?:listenaddress |Listen=)(?!127\.|\[::1])\S+:(\d+)\b", output
     )
@@ -505,16 +490,16 @@ class RelayLocalMail(Step):
 
     def done(self) -> bool:
         """Return True if the site has no MTA that can relay, or the relay's unit is enabled."""
-        return not self._rows or self.node.test(programs.IS_RELAY_ENABLED)
+        if not self._rows:
+            return True
+        is_enabled = ["systemctl", "is-enabled", "--quiet"]
+        return any(self.node.succeeds([*is_enabled, unit]) for unit in programs.RELAY_UNITS)
 
     def apply(self) -> None:
         """Configure and enable the null client."""
         for row in self._rows:
-            self.node.run(
-                programs.with_variables(
-                    row.standby, self._pair.site.ip, [], _origin(self._pair.active)
-                )
-            )
+            script = programs.STANDBY_VARIABLES + row.standby
+            self.node.script(script, self._pair.site.ip, _origin(self._pair.active))
 
 
 class SetRelayOrigin(Step):
@@ -532,20 +517,23 @@ class SetRelayOrigin(Step):
 
     def done(self) -> bool:
         """Return True if the node has no relay for local mail, or the relay has this myorigin."""
-        return not self.node.exists(programs.STANDBY_POSTFIX_FILE) or self.node.query(
-            programs.READ_RELAY_ORIGIN
-        ) == _origin(self._active)
+        if not self.node.exists(programs.STANDBY_POSTFIX_FILE):
+            return True
+        result = self.node.attempt(["postconf", "-c", programs.STANDBY_POSTFIX, "-nh", "myorigin"])
+        return result.code == 0 and result.stdout.strip() == _origin(self._active)
 
     def apply(self) -> None:
         """Change the relay's settings. The relay runs only while its node is the standby."""
-        self.node.run(
-            programs.with_variables(programs.CHANGE_RELAY_ORIGIN, "", [], _origin(self._active))
-        )
+        self.node.script(programs.CHANGE_RELAY_ORIGIN, _origin(self._active))
 
 
 def _origin(active: Node) -> str:
     """Return the domain that Postfix on the active node appends to "root", or Postfix's default."""
-    return active.query(programs.READ_ORIGIN) or "$myhostname"
+    # On a site with Exim, postconf is missing or has no main.cf.
+    origin = active.run(["postconf", "-xh", "myorigin"], accept=(0, 1, NO_SUCH_PROGRAM))
+    if origin.startswith("/"):  # Debian allows the name of a file
+        origin = (active.read(origin) or "").partition("\n")[0].strip()
+    return origin or "$myhostname"
 
 
 class PushConfiguration(Step):
@@ -563,24 +551,20 @@ class PushConfiguration(Step):
 
     def apply(self) -> str | None:
         """Send the differences. The mail services are running, so a failure is only a warning."""
+        push = ["mailha", "sync", "push", self._resource, "--timeout", f"{SCAN_TIMEOUT:.0f}"]
         failures: list[errors.Failed] = []
 
         def is_pushed() -> bool:
             try:
-                self.node.run(
-                    f"mailha sync push {self._resource} --timeout {SCAN_TIMEOUT:.0f}",
-                    timeout=SCAN_TIMEOUT + 30,
-                )
+                self.node.run(push, timeout=SCAN_TIMEOUT + 30)
             except errors.Failed as error:
                 failures.append(error)
                 return False
             return True
 
+        if wait_until(SENDER_TIMEOUT, is_pushed):
+            return None
         return (
-            None
-            if wait_until(SENDER_TIMEOUT, is_pushed)
-            else (
-                f"warning: part of the configuration is missing on the standby: {failures[-1]}; "
-                "'mailha sync status' shows more"
-            )
+            f"warning: part of the configuration is missing on the standby: {failures[-1]}; "
+            "'mailha sync status' shows more"
         )

@@ -9,20 +9,20 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shlex
 from typing import Iterator, Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.node import Node
+from mailha.pair.copying import FILES_VANISHED
+from mailha.pair.node import CommandFailed, Node, shell
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.product import Volume
 from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
 from mailha.site import originals, source_mounts
 from mailha.site.model import Pair, Site
-from mailha.steps import drbd, holders, homes, proofs
+from mailha.steps import corosync, drbd, holders, homes, proofs
 from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step
 
@@ -38,23 +38,39 @@ MMAP_WRITE_DELAY = 60
 MOVED = ".mailha-moved"
 """The file that marks the mail on a disk as the valid copy. It contains the setup id."""
 
+RSYNC = ("rsync", "-aHAXS", "--numeric-ids")
+
+COPY_SELECTED = f"""from=$1 to=$2; shift 2
+find "$from" "$@" -printf '%P\\0' |
+    {" ".join(RSYNC)} --ignore-times --from0 --files-from=- "$from/" "$to/"
+"""
+"""Copies the files that an expression of find selects. There may be millions of them."""
+
+FIRST_LINE = '"$@" 2>&1 | head -n 1'
+"""Runs a command only until it has printed a line."""
+
+EMPTY_QUEUES = """disk=$(realpath "$1"); shift
+for pattern; do
+    for queue in "$disk"$pattern; do
+        # A symbolic link in the copy may lead to the original queue.
+        case $(realpath -eq "$queue") in "$disk"/*) find "$queue" -type f -delete ;; esac
+    done
+done"""
+"""Deletes the files in those directories of a disk that match the patterns."""
+
 
 def size(node: Node, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
-    """Return the size of these directories in MiB, or UNKNOWN.
+    """Return the size of these directories in MiB, or UNKNOWN_SIZE.
 
     kept: paths to leave out.
     """
+    if not directories:
+        return 0
     excludes = [f"--exclude={path}" for path in kept if path.startswith("/")]
-    output = (
-        node.query(
-            "timeout 20 du --total --summarize --block-size=1M "
-            f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
-            "| sed -n 's/\\ttotal$//p'"
-        )
-        if directories
-        else "0"
-    )
-    return int(output) if output.isdigit() else UNKNOWN_SIZE
+    du = ["du", "--total", "--summarize", "--block-size=1M", *excludes, "--", *directories]
+    # du fails if a file vanishes, but still prints the total.
+    total = re.search(r"(?m)^(\d+)\ttotal$", node.attempt(["timeout", "20", *du]).stdout)
+    return int(total[1]) if total else UNKNOWN_SIZE
 
 
 def require_space(
@@ -77,7 +93,7 @@ def require_space(
 
 def clock(node: Node) -> int:
     """Return the time on a node in seconds since 1970."""
-    return int(node.run("date +%s"))
+    return int(node.run(["date", "+%s"]))
 
 
 class CopyMeter:
@@ -95,7 +111,8 @@ class CopyMeter:
         self._total, self._places = mebibytes, places
 
     def _used(self, places: Sequence[str]) -> int:
-        rows = self._node.query(shlex.join(["df", "--output=used", "--block-size=1M", *places]))
+        # A missing figure must not end the copy.
+        rows = self._node.attempt(["df", "--output=used", "--block-size=1M", *places]).stdout
         return sum(map(int, rows.split()[1:]))
 
     def describe(self) -> str:
@@ -134,32 +151,43 @@ def copy(
     meter = meter or CopyMeter(node)
     for number, (directory, source) in enumerate(sources.items(), 1):
         meter.position = f"directory {number} of {len(sources)}, {directory}"
-        rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *_excludes(directory, kept)])
-        paths = shlex.join([f"{directory}/", f"{source}/"])
-        prune = "".join(
-            f"-path {shlex.quote(_escape_pattern(path))} -prune -o "
-            for path in kept
-            if path.startswith(f"{directory}/")
-        )
-        # Exit code 24 means that files have vanished, which is harmless. A file that is truncated
-        # meanwhile makes rsync fail, so retry once. rsync's first error line gives the cause.
-        node.run(
-            f"""mkdir -p {shlex.quote(source)}
-copy() {{ said=$({"" if since else "ionice -c 3 "}{rsync} "$@" {paths} 2>&1) || [ $? = 24 ]; }}
-fail() {{ echo "$said" | head -n 1 >&2; exit 1; }}
-copy --delete || copy --delete || fail
-"""
-            + (
-                f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - MMAP_WRITE_DELAY} \
--printf '%P\\0' |
-    {{ copy --ignore-times --from0 --files-from=- || fail; }}
-sync -f {shlex.quote(source)}"""
-                if since
-                else ""
-            ),
-            timeout=COPY_TIMEOUT,
-        )
+        node.run(["mkdir", "-p", source])
+        _copy_differences(node, directory, source, kept, is_urgent=bool(since))
+        if since:
+            _copy_recent_files(node, directory, source, kept, since)
+            node.run(["sync", "-f", source], timeout=COPY_TIMEOUT)
     meter.finish()
+
+
+def _copy_differences(
+    node: Node, directory: str, source: str, kept: Sequence[str], *, is_urgent: bool
+) -> None:
+    command = [*RSYNC, *_excludes(directory, kept), "--delete", f"{directory}/", f"{source}/"]
+    if not is_urgent:
+        command = ["ionice", "-c", "3", *command]
+    try:
+        _run_rsync(node, command)
+    except CommandFailed:
+        _run_rsync(node, command)  # a file that is truncated meanwhile makes rsync fail
+
+
+def _copy_recent_files(
+    node: Node, directory: str, source: str, kept: Sequence[str], since: int
+) -> None:
+    expression = []
+    for path in kept:
+        if path.startswith(f"{directory}/"):
+            expression += ["-path", _escape_pattern(path), "-prune", "-o"]
+    expression += ["-type", "f", "-newerct", f"@{since - MMAP_WRITE_DELAY}"]
+    _run_rsync(node, shell(COPY_SELECTED, directory, source, *expression))
+
+
+def _run_rsync(node: Node, command: Sequence[str]) -> None:
+    result = node.attempt(command, timeout=COPY_TIMEOUT)
+    if result.code not in (0, FILES_VANISHED):
+        # rsync's first error line gives the cause.
+        cause = result.stderr.strip().partition("\n")[0]
+        raise CommandFailed(f"on {node.name}: {cause or 'rsync failed'}")
 
 
 def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
@@ -200,10 +228,9 @@ def mounted(pair: Pair) -> Iterator[None]:
     node = pair.active
     claim(pair, node)
     for volume in pair.site.volumes:
-        node.run(
-            f"mkdir -p {volume.place}; mountpoint -q {volume.place} || "
-            f"mount {shlex.quote(volume.device)} {volume.place}"
-        )
+        if not node.succeeds(["mountpoint", "-q", volume.place]):
+            node.run(["mkdir", "-p", volume.place])
+            node.run(["mount", volume.device, volume.place])
         names = node.call(
             _list_disk,
             device=volume.device,
@@ -231,7 +258,9 @@ def _list_disk(machine: Machine, device: str, place: str, directories: Sequence[
     table, number = mounts.mounts(machine), os.stat(device).st_rdev
     own = table.find(os.path.realpath(place))
     is_expected = os.stat(place).st_dev == number and own.root == "/"
-    for mount in table.below(own.mount_point) if is_expected else [own]:
+    foreign = table.below(own.mount_point) if is_expected else [own]
+    if foreign:
+        mount = foreign[0]
         raise errors.Failed(
             f"{mount.source} is mounted at {mount.mount_point}, where setup needs {device}",
             remedy="unmount it, and run 'mailha setup' again",
@@ -257,14 +286,11 @@ def reserve(node: Node, sources: Mapping[str, str], kept: Sequence[str]) -> None
     """
     _require_no_alias(node, list(sources), kept)
     for directory, source in sources.items():
-        node.run(f"mkdir -p {shlex.quote(source)}")
+        node.run(["mkdir", "-p", source])
         subject = proofs.directory(node, source)
-        compare = shlex.join(
-            ["rsync", "-rl", "--dry-run", "--out-format=%n", f"{source}/", f"{directory}/"]
-        )
-        if not proofs.has(node, subject) and node.run(
-            f"{compare} 2>&1 | head -n 1", timeout=COPY_TIMEOUT
-        ):
+        compare = ["rsync", "-rl", "--dry-run", "--out-format=%n", f"{source}/", f"{directory}/"]
+        is_own = proofs.has(node, subject)
+        if not is_own and node.script(FIRST_LINE, *compare, timeout=COPY_TIMEOUT):
             raise errors.Failed(
                 f"{source} exists on {node.name}, and has files that {directory} lacks",
                 remedy="move it away, and run 'mailha setup' again",
@@ -282,7 +308,7 @@ def claim(pair: Pair, node: Node) -> None:
     """Ensure that only this node can write to the mail disks. No cluster enforces that yet."""
     peer = pair.standby if node is pair.active else pair.active
     for volume in pair.site.volumes:
-        if peer.query(f"findmnt --noheadings --source {shlex.quote(volume.device)}"):
+        if peer.run(["findmnt", "--noheadings", "--source", volume.device], accept=(0, 1)):
             raise errors.Failed(
                 f"{volume.device} is mounted on {peer.name}", remedy="unmount it there"
             )
@@ -293,12 +319,15 @@ def claim(pair: Pair, node: Node) -> None:
 def unmount(site: Site, node: Node) -> None:
     """Unmount the mail disks on a node, but no other disk in their place. Raises errors.Failed."""
     for volume in site.volumes:
-        node.run(
-            f"""mountpoint -q {volume.place} || exit 0
-[ "$(mountpoint -d {volume.place})" != "$(mountpoint -x {shlex.quote(volume.device)})" ] ||
-    umount {volume.place}""",
-            timeout=COPY_TIMEOUT,
-        )
+        if _is_mounted(node, volume):
+            node.run(["umount", volume.place], timeout=COPY_TIMEOUT)
+
+
+def _is_mounted(node: Node, volume: Volume) -> bool:
+    if not node.succeeds(["mountpoint", "-q", volume.place]):
+        return False
+    device = node.attempt(["mountpoint", "-x", volume.device])  # fails if the device is missing
+    return device.stdout.strip() == node.run(["mountpoint", "-d", volume.place])
 
 
 class CopyState:
@@ -373,15 +402,7 @@ class LastCopy(CopyStep):
             )
             for volume in self.site.volumes:
                 _remove_extra_files(self.node, volume)
-                queues = " ".join(volume.place + pattern for pattern in self._queues)
-                # A symbolic link in the copy may lead to the original queue.
-                self.node.run(
-                    f"""disk=$(realpath {volume.place})
-for queue in {queues}; do
-    case $(realpath -eq "$queue") in "$disk"/*) find "$queue" -type f -delete ;; esac
-done""",
-                    timeout=COPY_TIMEOUT,
-                )
+                self.node.script(EMPTY_QUEUES, volume.place, *self._queues, timeout=COPY_TIMEOUT)
 
 
 def _require_no_writer(pair: Pair) -> str | None:
@@ -396,16 +417,11 @@ class DiscardRehearsal(CopyStep):
 
     def apply(self) -> None:
         """Delete each file that a rehearsal has changed, and copy what is missing."""
-        changed = " -o ".join(
-            f"-newerct @{begin - 1} ! -newerct @{end + 1}" for begin, end in self.copy.rehearsals
-        )
         listed = self.site.contents
         with mounted(self.pair):
             for volume in self.site.volumes:
                 _remove_extra_files(self.node, volume)
-                self.node.run(
-                    f"find {volume.place} -type f \\( {changed} \\) -delete", timeout=COPY_TIMEOUT
-                )
+                _remove_changed_files(self.node, volume, self.copy.rehearsals)
             copy(
                 self.node,
                 listed.mounts,
@@ -415,47 +431,42 @@ class DiscardRehearsal(CopyStep):
             )
 
 
+def _remove_changed_files(node: Node, volume: Volume, periods: Sequence[tuple[int, int]]) -> None:
+    """Remove the files from a disk that were changed in one of these periods."""
+    changed = ["-false"]
+    for begin, end in periods:
+        changed += ["-o", "-newerct", f"@{begin - 1}", "!", "-newerct", f"@{end + 1}"]
+    command = ["find", volume.place, "-type", "f", "(", *changed, ")", "-delete"]
+    node.run(command, timeout=COPY_TIMEOUT)
+
+
 def _remove_extra_files(node: Node, volume: Volume) -> None:
     """Remove everything from a disk, even the agents' state files, but the copied directories."""
     spared = {"/lost+found", *volume.directories}
-    parents = {path[: match.start()] for path in spared for match in re.finditer("/", path)}
+    parents: set[str] = set()
+    for path in spared:
+        parents.update(path[: slash.start()] for slash in re.finditer("/", path))
     for parent in sorted(parents):
-        others = " ".join(
-            f"! -name {shlex.quote(_escape_pattern(os.path.basename(path)))}"
-            for path in sorted(spared | parents)
-            if path.rpartition("/")[0] == parent and path
-        )
-        place = shlex.quote(volume.place + parent)
-        node.run(
-            f"[ ! -d {place} ] || find {place} -mindepth 1 -maxdepth 1 {others} "
-            "-exec rm -rf {} +",
-            timeout=COPY_TIMEOUT,
-        )
+        if not node.succeeds(["test", "-d", volume.place + parent]):
+            continue
+        find = ["find", volume.place + parent, "-mindepth", "1", "-maxdepth", "1"]
+        for path in sorted(spared | parents):
+            directory, _, name = path.rpartition("/")
+            if name and directory == parent:
+                find += ["!", "-name", _escape_pattern(name)]
+        node.run([*find, "-exec", "rm", "-rf", "{}", "+"], timeout=COPY_TIMEOUT)
 
 
 def _remove_stale(node: Node, volume: Volume, kept: Sequence[str]) -> None:
     """Remove obsolete files from an earlier copy, because they may fill the disk."""
     _remove_extra_files(node, volume)
+    only_delete = ["-r", "--existing", "--ignore-existing", "--delete", "--delete-excluded"]
     for directory in volume.directories:
         source = volume.place + directory
-        # With these options rsync only deletes. The copy that follows reports any error.
-        node.query(
-            f"[ ! -d {shlex.quote(source)} ] || "
-            + shlex.join(
-                [
-                    "rsync",
-                    "-r",
-                    "--existing",
-                    "--ignore-existing",
-                    "--delete",
-                    "--delete-excluded",
-                    *_excludes(directory, kept),
-                    f"{directory}/",
-                    f"{source}/",
-                ]
-            ),
-            timeout=COPY_TIMEOUT,
-        )
+        if node.succeeds(["test", "-d", source]):
+            rsync = ["rsync", *only_delete, *_excludes(directory, kept)]
+            # The copy that follows reports any error.
+            node.attempt([*rsync, f"{directory}/", f"{source}/"], timeout=COPY_TIMEOUT)
 
 
 class Commit(Uncommitted):
@@ -495,9 +506,8 @@ class SetAside(Step):
     def done(self) -> bool:
         """Return True if the cluster manages the site, and so may have mounted the directories."""
         # cibadmin is not used, because the cluster may not respond yet after a power cut.
-        return self.node.test(
-            f"grep -q 'id=\"{self._listed.resource('mounts')}\"' /var/lib/pacemaker/cib/cib.xml"
-        )
+        stored = self.node.read(f"{corosync.CIB}/cib.xml") or ""
+        return f'id="{self._listed.resource("mounts")}"' in stored
 
     def apply(self) -> str | None:
         """Rename the directories, and report those that cannot be renamed."""
@@ -509,11 +519,9 @@ class SetAside(Step):
             kept=self._listed.machine,
             timeout=COPY_TIMEOUT,
         )
-        return (
-            "\n".join(
-                f"note: {directory} has a mount or a mounted subvolume, and keeps its name. Its old "
-                f"files stay under the mail disk, and are visible while {self.node.name} is the standby"
-                for directory in self.node.call(originals.with_mounts, directories=directories)
-            )
-            or None
-        )
+        notes = [
+            f"note: {directory} has a mount or a mounted subvolume, and keeps its name. Its old "
+            f"files stay under the mail disk, and are visible while {self.node.name} is the standby"
+            for directory in self.node.call(originals.with_mounts, directories=directories)
+        ]
+        return "\n".join(notes) or None

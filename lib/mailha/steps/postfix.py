@@ -9,9 +9,8 @@ before. After a successful start, Pacemaker's probe finds Postfix already runnin
 from __future__ import annotations
 
 import contextlib
-import shlex
 from dataclasses import replace
-from typing import Sequence
+from typing import NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node import editor
@@ -20,11 +19,12 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
 from mailha.pair.copying import rsync
-from mailha.pair.node import CommandFailed
+from mailha.pair.node import CommandFailed, Node
 from mailha.pair.software import install_hint
 from mailha.products import programs
 from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
+from mailha.products.product import Volume
 from mailha.site import render
 from mailha.site.model import Pair
 from mailha.site.patch import Patch
@@ -49,28 +49,48 @@ ls | grep ^{MOVED} | head -n 1 || :"""
 """Moves the queued messages to maildrop, and prints the name of one of them, if any."""
 
 RESTORE_QUEUE = f"""\
-if [ -d {{queue}} ]; then
-mount --bind {{queue}} {DEFAULT_QUEUE}
+[ -d "$1" ] || exit 0
+mount --bind "$1" {DEFAULT_QUEUE}
 postsuper -r ALL incoming active deferred || :
 umount {DEFAULT_QUEUE}
 for part in maildrop hold; do
-[ ! -d {{queue}}/$part ] || find {{queue}}/$part -type f \
--exec mv -t {DEFAULT_QUEUE}/$part {{{{}}}} +
-done
-fi"""
+    [ ! -d "$1/$part" ] || find "$1/$part" -type f -exec mv -t {DEFAULT_QUEUE}/$part {{}} +
+done"""
 """Moves messages from the queue on the mail disk back to the local queue, for a rollback."""
 
 FSTAB = "/etc/fstab"
 
-LIST_BIND_MOUNTS = f"""awk -v queue={DEFAULT_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &&
-    (index($1, queue) == 1 || index($2, queue) == 1) {{ print $1, $2, $4 }}' {FSTAB}"""
-"""Prints the source, target and options of the bind mounts into and out of the queue directory."""
+
+class QueueMount(NamedTuple):
+    """A bind mount into or out of the queue directory."""
+
+    source: str
+    target: str
+    options: str
+
+
+def _queue_mounts(node: Node) -> list[QueueMount]:
+    """Return those in a node's /etc/fstab."""
+    found = []
+    for line in (node.read(FSTAB) or "").splitlines():
+        fields = line.split()
+        if len(fields) < 4 or fields[0].startswith("#"):
+            continue
+        source, target, _, options = fields[:4]
+        is_bind = not {"bind", "rbind"}.isdisjoint(options.split(","))
+        if is_bind and any(path.startswith(f"{DEFAULT_QUEUE}/") for path in (source, target)):
+            found.append(QueueMount(source, target, options))
+    return found
+
+
+def _is_mount_point(node: Node, path: str) -> bool:
+    return node.succeeds(["mountpoint", "-q", path])
 
 
 def require_movable_queue(pair: Pair) -> None:
     """Raise errors.Failed if a queue directory is a mount point: the agent mounts over it."""
     for node in pair.nodes:
-        if node.test(f"mountpoint -q {DEFAULT_QUEUE}"):
+        if _is_mount_point(node, DEFAULT_QUEUE):
             raise errors.Failed(
                 f"{DEFAULT_QUEUE} on {node.name} is a separate file system",
                 remedy="stop Postfix, copy the contents into the directory under "
@@ -121,42 +141,53 @@ class CopyQueueMounts(Step):
                 )
         return "\n".join(warnings) or None
 
-    def _missing(self) -> list[list[str]]:
-        """Return the source, target and options of each mount that only the active node has."""
-        on_active, on_standby = (
-            [line.split() for line in node.query(LIST_BIND_MOUNTS).splitlines()]
-            for node in (self._active, self.node)
-        )
-        return [
-            row
-            for row in on_active
-            if row[1] not in [target for _, target, _ in on_standby]
-            and self._active.test(f"mountpoint -q {shlex.quote(row[1])}")
-        ]
+    def _missing(self) -> list[QueueMount]:
+        """Return the mounts that only the active node has."""
+        present = {mount.target for mount in _queue_mounts(self.node)}
+        missing = [mount for mount in _queue_mounts(self._active) if mount.target not in present]
+        return [mount for mount in missing if _is_mount_point(self._active, mount.target)]
 
     def _add(self, source: str, target: str, options: str) -> None:
-        """Add one mount. A missing directory gets the same owner and mode as on the active node."""
         self.node.call(_require_no_link_of_user, paths=[source, target])
-        paths = f"source={shlex.quote(source)}; target={shlex.quote(target)}\n"
-        owner = self._active.query(
-            paths + """[ -d "$source" ] && stat -L -c '-o %U -g %G -m %a' "$source" """
-        )
-        make = (
-            f'[ -e "$source" ] || install -d {owner} "$source"; mkdir -p "$target"'
-            if owner
-            else 'stat "$source"; [ -e "$target" ] || install -D -m 644 /dev/null "$target"'
-        )
         # A missing source must not stop the boot.
         if "nofail" not in options.split(","):
             options += ",nofail"
         self.node.back_up(FSTAB)
-        self.node.run_editor(
-            f"""{paths}{make}
-mountpoint -q "$target" || mount -o {shlex.quote(options)} "$source" "$target"
-edit {FSTAB} append "$source $target none "{shlex.quote(options)}" 0 0"
-systemctl daemon-reload""",
-            timeout=units.RELOAD_TIMEOUT,
+        self._create_paths(source, target)
+        if not _is_mount_point(self.node, target):
+            self.node.run(["mount", "-o", options, source, target])
+        self.node.edit(FSTAB, "append", f"{source} {target} none {options} 0 0")
+        units.reload(self.node)
+
+    def _create_paths(self, source: str, target: str) -> None:
+        """Create the target, and a missing source directory as the active node has it."""
+        if self._active.succeeds(["test", "-d", source]):
+            if not self.node.exists(source):
+                status = self._active.run(["stat", "-L", "-c", "%U:%G:%a", source])
+                user, group, mode = status.split(":")
+                self.node.run(["install", "-d", "-o", user, "-g", group, "-m", mode, source])
+            self.node.run(["mkdir", "-p", target])
+        else:
+            self.node.run(["stat", source])  # a missing file or socket cannot be replaced
+            if not self.node.exists(target):
+                self.node.run(["install", "-D", "-m", "644", "/dev/null", target])
+
+
+def _queue_volume(pair: Pair) -> Volume:
+    """Return the disk with the most free space: the queue grows while the mail server is down."""
+    volumes = {volume.place: volume for volume in pair.site.volumes}
+    # df exits with 1 if a directory is missing, and still lists the others.
+    table = pair.active.run(["df", "--output=avail,target", *volumes], accept=(0, 1))
+    rows = []
+    for line in table.splitlines()[1:]:
+        available, place = line.split(maxsplit=1)
+        rows.append((int(available), place))
+    _, largest = max(rows, default=(0, ""))
+    if largest not in volumes:
+        raise errors.Failed(
+            f"no mail disk is mounted on {pair.active.name}", remedy="'mailha check' may show why"
         )
+    return volumes[largest]
 
 
 class AddPostfix(Step):
@@ -171,18 +202,7 @@ class AddPostfix(Step):
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._pair = pair
-        # Use the disk with the most free space: the queue grows while the mail server is down.
-        places = shlex.join(volume.place for volume in pair.site.volumes)
-        largest = (
-            self.node.run(f"df --output=avail,target {places} | tail -n +2 | sort -rn | head -n 1")
-            .partition(" ")[2]
-            .strip()
-        )
-        volume = next((volume for volume in pair.site.volumes if volume.place == largest), None)
-        if volume is None:
-            raise errors.Failed(
-                f"no mail disk is mounted on {self.node.name}", remedy="'mailha check' may show why"
-            )
+        volume = _queue_volume(pair)
         self.queue = f"{volume.place}/{PRODUCT.resource}"
         self._resource = PRODUCT.primitive({"queue_dir": self.queue})
         self._patch = Patch(old=cluster.is_old_pacemaker(self.node))
@@ -196,7 +216,7 @@ class AddPostfix(Step):
     def apply(self) -> str:
         """Start Postfix on the mail disk, and add it to the cluster."""
         standby = self._pair.standby
-        if not standby.test(f"command -v postconf && [ -e {DEFAULT_QUEUE} ]"):
+        if not standby.has_program("postconf") or not standby.exists(DEFAULT_QUEUE):
             raise errors.Failed(
                 f"Postfix is not installed on {standby.name}",
                 remedy=install_hint(standby, "postfix"),
@@ -208,7 +228,7 @@ class AddPostfix(Step):
             warning = "\n".join(filter(None, [warning, self._start_on_the_disk()]))
             self._load()
         except errors.Failed as error:
-            if self.node.test("postfix status"):
+            if self.node.succeeds(["postfix", "status"]):
                 raise
             raise errors.Failed(
                 str(error),
@@ -243,7 +263,7 @@ class AddPostfix(Step):
         """
         standby, maildrop = self._pair.standby, f"{DEFAULT_QUEUE}/maildrop"
         units.stop(standby, PRODUCT.units)
-        if standby.run(TO_MAILDROP, timeout=units.STOP_TIMEOUT):
+        if standby.script(TO_MAILDROP, timeout=units.STOP_TIMEOUT):
             rsync(
                 standby,
                 self.node,
@@ -252,47 +272,43 @@ class AddPostfix(Step):
                 f"{maildrop}/",
                 timeout=data.COPY_TIMEOUT,
             )
-            standby.run(f"find {maildrop} -name '{MOVED}*' -delete")
+            standby.run(["find", maildrop, "-name", f"{MOVED}*", "-delete"])
 
     def _roll_back(self) -> None:
         """Start Postfix on both nodes as before."""
         with contextlib.suppress(errors.Failed):
             rehearsal.call_agent(self.node, self._resource, "stop")
-        self.node.query(
-            f"systemctl stop {STANDBY}\n" + RESTORE_QUEUE.format(queue=shlex.quote(self.queue)),
-            timeout=units.STOP_TIMEOUT,
-        )
+        with contextlib.suppress(CommandFailed):
+            self.node.run(["systemctl", "stop", STANDBY], timeout=units.STOP_TIMEOUT)
+            self.node.script(RESTORE_QUEUE, self.queue, timeout=units.STOP_TIMEOUT)
         for node in self._pair.nodes:
-            node.query(
-                f"systemctl disable --now {STANDBY}; mailha guards off {PRODUCT.resource}\n"
-                "for unit in $(systemctl list-unit-files --plain --no-legend "
-                f"--state=enabled {shlex.join(PRODUCT.units)} | cut -d ' ' -f 1); do "
-                "systemctl start $unit; done",
-                timeout=units.STOP_TIMEOUT,
-            )
+            with contextlib.suppress(CommandFailed):
+                node.run(["systemctl", "disable", "--now", STANDBY], timeout=units.STOP_TIMEOUT)
+                node.run(["mailha", "guards", "off", PRODUCT.resource], timeout=units.STOP_TIMEOUT)
+                for name in units.enabled(node, PRODUCT.units):
+                    node.run(["systemctl", "start", name], timeout=units.STOP_TIMEOUT)
 
     def _load(self) -> None:
         """Add the running Postfix to the cluster, and copy its configuration to the standby."""
         pair = self._pair
         # Copy the table of trusted addresses directly. It contains the node's address, and with a
         # profile from an earlier release config-sync skips such files.
-        table = programs.POSTFIX.files[-1]
-        pair.standby.write(table, self.node.run(f"cat {table}") + "\n")
-        self.node.run(
-            cluster.MODIFY, stdin=str(self._patch), timeout=transitions.SIMULATION_TIMEOUT
-        )
+        table = programs.TRUSTED_TABLE
+        pair.standby.write(table, self.node.run(["cat", table]) + "\n")
+        Cluster(self.node).modify(str(self._patch))
         transitions.wait_for(self.node, [PRODUCT.resource], [pair.site.sync])
         if Cluster(self.node).locate(PRODUCT.resource) != self.node.name:
             raise errors.Failed(
                 "Postfix is not running in the cluster", remedy="'crm_mon -1rf' shows why"
             )
         for node in pair.nodes:
-            node.run(
-                f"mailha guards on {PRODUCT.resource}\n"
-                f"systemctl disable --quiet {shlex.join(PRODUCT.units)} 2>/dev/null || :"
-            )
+            node.run(["mailha", "guards", "on", PRODUCT.resource])
+            # Not every distribution has all of these units.
+            node.attempt(["systemctl", "disable", "--quiet", *PRODUCT.units])
         if pair.site.sync:
-            self.node.run(f"mailha sync push {pair.site.sync} --timeout 600", timeout=630)
+            self.node.run(
+                ["mailha", "sync", "push", pair.site.sync, "--timeout", "600"], timeout=630
+            )
             return
         for path in filter(self.node.exists, FILES_TO_COPY):
             pair.standby.back_up(path)

@@ -13,8 +13,8 @@ can leave either. SSH, Corosync and the firewall are not affected.
 from __future__ import annotations
 
 import contextlib
+import os
 import re
-import shlex
 from dataclasses import dataclass, field
 from typing import Any, Mapping, Sequence
 
@@ -28,11 +28,22 @@ from mailha.services.contents import JOBS, REHEARSAL, Contents
 from mailha.site import messages, observation, render, unit_failures
 from mailha.site.model import Pair, Site
 from mailha.site.units import ports_of
-from mailha.steps import accepted_mail, configuration, data, units
+from mailha.steps import accepted_mail, configuration, data, units, users
 from mailha.steps.data import CopyState
 from mailha.steps.state import Uncommitted
 
+RUNTIME_UNITS = "/run/systemd/system"
 LOCKOUT_DROP_IN = "zz-mailha-lockout.conf"
+
+CONNECT = "import socket, sys; socket.create_connection((sys.argv[1], 22), 1)"
+
+RUN_AGENT = """log=$(mktemp); trap 'rm -f "$log"' EXIT
+"$@" >"$log" 2>&1 </dev/null && exit
+{ cat "$log"; sed -n 's/^ocf-exit-reason://p' "$log"; } >&2; exit 1"""
+"""Runs an agent. After a failure, the last line of stderr is the exit reason.
+
+The output goes to a file, because IPaddr2 leaves a process that would keep a pipe open.
+"""
 
 LISTEN_TIMEOUT = 60.0
 """Seconds to wait after the start for all services to listen."""
@@ -67,7 +78,10 @@ class RehearsalResults:
 
 def queues(site: Site) -> list[str]:
     """Return the patterns of the site's queue directories."""
-    return [pattern for row in programs.rows_for_site(site.contents) for pattern in row.queues]
+    patterns: list[str] = []
+    for row in programs.rows_for_site(site.contents):
+        patterns += row.queues
+    return patterns
 
 
 def require_lockout(node: Node, peer: Node, address: str) -> None:
@@ -77,16 +91,32 @@ def require_lockout(node: Node, peer: Node, address: str) -> None:
 
     address: the peer's address.
     """
-    connect = shlex.quote(f"import socket; socket.create_connection(('{address}', 22), 1)")
-    if node.test(
-        f"systemd-run --quiet --wait --collect -p IPAddressDeny=any /usr/bin/python3 -c {connect}"
-    ):
+    locked_out = ["systemd-run", "--quiet", "--wait", "--collect", "-p", "IPAddressDeny=any"]
+    if node.succeeds([*locked_out, "/usr/bin/python3", "-c", CONNECT, address]):
         raise errors.Failed(
             f"systemd on {node.name} cannot lock clients out: a unit with IPAddressDeny=any still "
             f"reaches {peer.name}",
             remedy="setup needs a kernel with CONFIG_CGROUP_BPF and "
             "cgroup v2, such as the distribution's standard kernel",
         )
+
+
+def lock_out(node: Node, listed: Contents, allowed: Sequence[str]) -> None:
+    """Cut the site's units off from all but the allowed addresses, until end() or a reboot."""
+    directories = [
+        f"{RUNTIME_UNITS}/{name}.d"
+        for name in listed.guarded
+        if name.endswith((".service", ".socket"))
+    ]
+    node.run(["mkdir", "-p", os.path.dirname(REHEARSAL), *directories])
+    node.run(["touch", REHEARSAL])
+    addresses = " ".join(["localhost", *dict.fromkeys(allowed)])
+    rules = f"IPAddressDeny=any\nIPAddressAllow=\nIPAddressAllow={addresses}\n"
+    # Clients are waiting, so one command writes all files with the same text.
+    for suffix, section in ((".service.d", "Service"), (".socket.d", "Socket")):
+        if files := [f"{path}/{LOCKOUT_DROP_IN}" for path in directories if path.endswith(suffix)]:
+            node.run(["tee", *files], stdin=f"[{section}]\n{rules}")
+    units.reload(node)
 
 
 class Baseline(Uncommitted):
@@ -108,17 +138,33 @@ class Baseline(Uncommitted):
 
     def apply(self) -> str | None:
         """Read the listeners again, and find the hosts that the rehearsal may connect to."""
-        site, findings = self.site, self._findings
+        self._update_listeners()
+        self._probe()
+        servers = self.node.call(
+            configuration.remote_servers,
+            listed=self.site.contents.to_json(),
+            timeout=configuration.SCAN_TIMEOUT,
+        )
+        allowed = [self.site.ip, *configuration.fixed_addresses(self.pair)]
+        for node in self.pair.nodes:
+            allowed += _name_servers(node)
+        self._findings.allowed = allowed + servers
+        if servers or self._network:
+            self._findings.recipients = []
+        return "\n".join(self._remarks(servers)) or None
+
+    def _update_listeners(self) -> None:
         # If the inventory was taken just after a boot, it may have missed a slow service's ports.
         listening = self.node.call(observation.listeners)
-        site.contents = listed = site.contents._replace(
-            units=[
-                unit._replace(listens=listening.get(unit.name, unit.listens))
-                if unit.daemon
-                else unit
-                for unit in site.contents.units
-            ]
-        )
+        updated = []
+        for unit in self.site.contents.units:
+            if unit.daemon and unit.name in listening:
+                unit = unit._replace(listens=listening[unit.name])
+            updated.append(unit)
+        self.site.contents = self.site.contents._replace(units=updated)
+
+    def _probe(self) -> None:
+        site, listed, findings = self.site, self.site.contents, self._findings
         ports = sorted(observation.public_ports(listed).intersection(observation.STANDARD_PORTS))
         findings.reached = self.pair.standby.call(
             observation.reachable, address=self._address, ports=ports
@@ -137,28 +183,10 @@ class Baseline(Uncommitted):
             directories=list(listed.mounts),
             timeout=messages.COUNT_TIMEOUT,
         )
-        servers = self.node.call(
-            configuration.remote_servers,
-            listed=listed.to_json(),
-            timeout=configuration.SCAN_TIMEOUT,
-        )
-        resolvers = [
-            address
-            for node in self.pair.nodes
-            for address in node.query(
-                "cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null "
-                "| awk '$1 == \"nameserver\" && $2 !~ /%/ { print $2 }'"
-            ).split()
-        ]
-        findings.allowed = [
-            site.ip,
-            *configuration.fixed_addresses(self.pair),
-            *resolvers,
-            *servers,
-        ]
-        remarks = []
+
+    def _remarks(self, servers: Sequence[str]) -> list[str]:
+        findings, remarks = self._findings, []
         if servers or self._network:
-            findings.recipients = []
             remarks.append(
                 "No test message will be sent: it could leave traces on "
                 f"{errors.join_names([*servers, *self._network])}, which cannot be "
@@ -175,7 +203,15 @@ class Baseline(Uncommitted):
                 f"relay in {programs.STANDBY_POSTFIX_FILE} or {programs.STANDBY_EXIM} "
                 "another port."
             )
-        return "\n".join(remarks) or None
+        return remarks
+
+
+def _name_servers(node: Node) -> list[str]:
+    """Return the addresses of a node's name servers, except those that name an interface."""
+    addresses = []
+    for path in ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"):
+        addresses += re.findall(r"(?m)^[ \t]*nameserver[ \t]+(\S+)", node.read(path) or "")
+    return [address for address in addresses if "%" not in address]
 
 
 class LockoutBreached(errors.Failed):
@@ -200,7 +236,7 @@ class Rehearse(Uncommitted):
         begin = data.clock(self.node)
         self._findings.starts.append(begin)
         self._record()
-        self._lock_out()
+        lock_out(self.node, self.site.contents, self._findings.allowed)
         for resource in render.start_order(self.site):
             self._start(resource, begin)
         require_listeners(self.node, self.site.contents, begin)
@@ -259,23 +295,6 @@ class Rehearse(Uncommitted):
                 ) from None
             raise
 
-    def _lock_out(self) -> None:
-        allowed = " ".join(["localhost", *dict.fromkeys(self._findings.allowed)])
-        names = [
-            name for name in self.site.contents.guarded if name.endswith((".service", ".socket"))
-        ]
-        self.node.run(
-            f"""mkdir -p {REHEARSAL.rpartition("/")[0]}; touch {REHEARSAL}
-for unit in {shlex.join(names)}; do
-    case $unit in *.socket) section=Socket ;; *) section=Service ;; esac
-    mkdir -p "/run/systemd/system/$unit.d"
-    printf '[%s]\\nIPAddressDeny=any\\nIPAddressAllow=\\nIPAddressAllow=%s\\n' $section \\
-        {shlex.quote(allowed)} >"/run/systemd/system/$unit.d/{LOCKOUT_DROP_IN}"
-done
-systemctl daemon-reload""",
-            timeout=units.RELOAD_TIMEOUT,
-        )
-
     def _require_ports(self) -> None:
         """Raise errors.Failed unless the single server's ports are open at the floating address."""
         expected, ip = self._findings.reached, self.site.ip
@@ -311,6 +330,9 @@ systemctl daemon-reload""",
             directories=self._directories,
             timeout=2 * messages.COUNT_TIMEOUT,
         )
+
+    def _count_tests(self, mailbox: str) -> int:
+        return self.node.call(messages.count_tests, mailbox=mailbox, timeout=messages.COUNT_TIMEOUT)
 
     def _compare_counts(self, counts: Mapping[str, int]) -> None:
         """Raise errors.Failed unless each user has the messages that the first node showed."""
@@ -364,13 +386,11 @@ systemctl daemon-reload""",
     def _require_no_new_mail(self, before: Mapping[str, int]) -> dict[str, int]:
         """Return the current counts. Raises LockoutBreached if a real message has arrived."""
         after = self._count_messages()
-        places = [
-            f"the mailbox {name}"
-            for name, number in after.items()
-            if number > before.get(name, 0)
-            and number - before.get(name, 0)
-            > self.node.call(messages.count_tests, mailbox=name, timeout=messages.COUNT_TIMEOUT)
-        ]
+        places = []
+        for name, number in after.items():
+            arrived = number - before.get(name, 0)
+            if arrived > 0 and arrived > self._count_tests(name):
+                places.append(f"the mailbox {name}")
         if self.node.call(messages.count_queued, queues=queues(self.site)):
             places.append("the queue")
         if places:
@@ -385,22 +405,22 @@ systemctl daemon-reload""",
     def _compare_nodes(self) -> None:
         """Raise errors.Failed if the standby behaves differently from the original node."""
         first, second = (self._findings.observed.get(node.name) for node in self.pair.nodes)
-        if first is not None and second is not None:
-            differences = [
-                f"{item}: '{value}' on {self.pair.active.name}, "
-                f"'{second.get(item, 'none')}' on {self.pair.standby.name}"
-                for item, value in first.items()
-                if second.get(item) != value
-                and not _is_generated(
-                    item, self._findings.single.get(item), value, second.get(item)
+        if first is None or second is None:
+            return
+        differences = []
+        for item, value in first.items():
+            single, other = self._findings.single.get(item), second.get(item)
+            if other != value and not _is_generated(item, single, value, other):
+                differences.append(
+                    f"{item}: '{value}' on {self.pair.active.name}, "
+                    f"'{second.get(item, 'none')}' on {self.pair.standby.name}"
                 )
-            ]
-            if differences:
-                raise errors.Failed(
-                    f"the nodes differ in {'; '.join(differences[:3])}",
-                    remedy="look for a setting that depends on the node's name, or "
-                    "for a file that belongs to the machine",
-                )
+        if differences:
+            raise errors.Failed(
+                f"the nodes differ in {'; '.join(differences[:3])}",
+                remedy="look for a setting that depends on the node's name, or "
+                "for a file that belongs to the machine",
+            )
 
 
 def _is_generated(item: str, *values: str | None) -> bool:
@@ -429,9 +449,9 @@ def require_listeners(node: Node, listed: Contents, since: int = 0) -> None:
         )
 
     def all_listen() -> bool:
-        listening = {
-            socket for sockets in node.call(observation.listeners).values() for socket in sockets
-        }
+        listening: set[str] = set()
+        for sockets in node.call(observation.listeners).values():
+            listening.update(sockets)
         ports = ports_of(listening)
         missing.clear()
         for unit in listed.units:
@@ -463,26 +483,19 @@ def end(node: Node, site: Site) -> None:
             call_agent(node, resource, "stop")
         # A local connection may have started a unit through its socket.
         units.stop(node, site.contents.guarded)
-        node.run(
-            f"rm -f /run/systemd/system/*.d/{LOCKOUT_DROP_IN}; systemctl daemon-reload\n"
-            f"systemctl reset-failed -- {shlex.join(site.contents.guarded)} 2>/dev/null || :\n"
-            f"rm {REHEARSAL}",
-            timeout=units.RELOAD_TIMEOUT,
-        )
+        # The units of an earlier rehearsal may no longer belong to the site.
+        node.run(["find", RUNTIME_UNITS, "-name", LOCKOUT_DROP_IN, "-delete"])
+        units.reload(node)
+        units.reset_failed(node, site.contents.guarded)
+        node.remove(REHEARSAL)
 
 
 def call_agent(node: Node, resource: Primitive, action: str) -> None:
     """Call a resource agent as Pacemaker would. Raises errors.Failed with its exit reason."""
-    seconds = max(
-        [
-            60,
-            *(
-                int(match[1])
-                for words in resource.operations
-                if (match := re.match(rf"{action} .*timeout=(\d+)s", words))
-            ),
-        ]
-    )
+    seconds = 60
+    for operation in resource.operations:
+        if match := re.match(rf"{action} .*timeout=(\d+)s", operation):
+            seconds = max(seconds, int(match[1]))
     _, provider, kind = resource.agent.split(":")
     variables = {
         "OCF_ROOT": "/usr/lib/ocf",
@@ -493,29 +506,15 @@ def call_agent(node: Node, resource: Primitive, action: str) -> None:
         "OCF_RESKEY_CRM_meta_timeout": f"{seconds}000",
         **{f"OCF_RESKEY_{name}": value for name, value in resource.parameters.items()},
     }
-    command = shlex.join(
-        [
-            "env",
-            *(f"{name}={value}" for name, value in variables.items()),
-            f"/usr/lib/ocf/resource.d/{provider}/{kind}",
-            action,
-        ]
-    )
+    environment = [f"{name}={value}" for name, value in variables.items()]
+    agent = f"/usr/lib/ocf/resource.d/{provider}/{kind}"
     try:
-        # The output goes to a file, because IPaddr2 leaves a process that would keep a pipe open.
-        node.run(
-            f"""log=$(mktemp); trap 'rm -f $log' EXIT
-{command} >$log 2>&1 </dev/null && exit
-{{ cat $log; sed -n 's/^ocf-exit-reason://p' $log; }} >&2; exit 1""",
-            timeout=seconds + 30,
-        )
+        node.script(RUN_AGENT, "env", *environment, agent, action, timeout=seconds + 30)
     except CommandFailed as error:
         raise errors.Failed(f"{resource.name} failed to {action} {error.reason}") from None
 
 
 def _is_local_only(pair: Pair, name: str) -> bool:
     """Return True if a user is a system account of the original node, which is not copied."""
-    uid = pair.active.query(
-        f"awk -F : -v name={shlex.quote(name)} '$1 == name {{ print $3 }}' /etc/passwd"
-    )
-    return uid.isdigit() and not 1000 <= int(uid) < 60000
+    uid = users.read(pair.active).uids.get(name)
+    return uid is not None and not users.FIRST_REGULAR_UID <= uid < 60000

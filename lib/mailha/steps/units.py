@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 from typing import Collection, Iterator, Sequence
 
 from mailha.cluster import boot_order
@@ -27,6 +26,8 @@ STOP_TIMEOUT = 900.0
 """Stop timeout, in seconds. A database needs time to write out what it holds in memory."""
 
 RELOAD_TIMEOUT = 120.0
+
+RESUME_UNIT = "mailha-resume"
 
 
 @remote("units.lacks_guard")
@@ -47,12 +48,6 @@ def write_guards(node: Node, listed: Contents) -> None:
     node.call(_write_guards, listed=listed.to_json(), timeout=2 * RELOAD_TIMEOUT)
 
 
-@remote("units.repair_guards")
-def repair_guards(machine: Machine) -> None:
-    """Adapt the guards to unit files that have arrived after them. The caller reloads systemd."""
-    guards.repair_order(machine)
-
-
 @remote("units.remove_guards")
 def _remove_guards(machine: Machine, names: Sequence[str]) -> None:
     for name in names:
@@ -69,27 +64,43 @@ def remove_guards(node: Node, names: Collection[str]) -> None:
 
 def running(node: Node, names: Collection[str]) -> list[str]:
     """Return the named units that are active. A template stands for its instances."""
-    patterns = shlex.join(map(unit_guards.pattern, names))
-    return (
-        node.run(
-            "systemctl list-units --plain --no-legend --full "
-            f"--state=active,activating,reloading,deactivating -- {patterns} "
-            "| cut -d ' ' -f 1"
-        ).split()
-        if names
-        else []
-    )
+    if not names:
+        return []
+    command = ["systemctl", "list-units", "--plain", "--no-legend", "--full"]
+    states = "--state=active,activating,reloading,deactivating"
+    table = node.run([*command, states, "--", *map(unit_guards.pattern, names)])
+    return _first_column(table)
+
+
+def enabled(node: Node, names: Collection[str]) -> list[str]:
+    """Return the named units that start at boot."""
+    command = ["systemctl", "list-unit-files", "--plain", "--no-legend", "--state=enabled"]
+    return _first_column(node.run([*command, *names], accept=(0, 1)))  # 1 if there is none
+
+
+def _first_column(table: str) -> list[str]:
+    return [row.split()[0] for row in table.splitlines() if row.strip()]
+
+
+def reload(node: Node) -> None:
+    """Make systemd read the unit files again. Raises errors.Failed."""
+    node.run(["systemctl", "daemon-reload"], timeout=RELOAD_TIMEOUT)
+
+
+def reset_failed(node: Node, names: Collection[str]) -> None:
+    """Clear the failures of these units."""
+    node.attempt(["systemctl", "reset-failed", "--", *names])  # fails if a unit is not loaded
 
 
 def stop(node: Node, names: Collection[str]) -> None:
     """Stop the named units that are active. Raises errors.Failed."""
     if active := running(node, names):
-        node.run(f"systemctl stop -- {shlex.join(active)}", timeout=STOP_TIMEOUT)
+        node.run(["systemctl", "stop", "--", *active], timeout=STOP_TIMEOUT)
 
 
 def start(node: Node, names: Sequence[str]) -> list[str]:
     """Start the units, and return those that failed."""
-    if not names or node.test(f"systemctl start -- {shlex.join(names)}", timeout=STOP_TIMEOUT):
+    if not names or node.succeeds(["systemctl", "start", "--", *names], timeout=STOP_TIMEOUT):
         return []
     active = running(node, names)
     return [name for name in names if name not in active]
@@ -121,17 +132,17 @@ class GuardStandby(Step):
 
     def done(self) -> bool:
         """Return True if each unit has its guard and is stopped."""
-        return not self.node.call(_lacks_guard, listed=self._listed.to_json()) and not running(
-            self.node, [*self._listed.guarded, *self._conflicts]
-        )
+        if self.node.call(_lacks_guard, listed=self._listed.to_json()):
+            return False
+        return not running(self.node, [*self._listed.guarded, *self._conflicts])
 
     def apply(self) -> None:
         """Write the guards, and stop the running units."""
         write_guards(self.node, self._listed)
         if self._conflicts:
-            self.node.run(f"systemctl mask --quiet -- {shlex.join(self._conflicts)}")
+            self.node.run(["systemctl", "mask", "--quiet", "--", *self._conflicts])
         stop(self.node, [*self._listed.guarded, *self._conflicts])
-        self.node.query(f"systemctl reset-failed -- {shlex.join(self._listed.guarded)}")
+        reset_failed(self.node, self._listed.guarded)
 
 
 class StartOnBoth(Uncommitted):
@@ -152,13 +163,12 @@ class StartOnBoth(Uncommitted):
 
     def apply(self) -> None:
         """Enable and restart the units."""
-        names = shlex.join(self._added or self.site.contents.both)
+        names = self._added or self.site.contents.both
+        enable = ["systemctl", "enable", "--quiet", "--", *names]
         # Enable an init script only if the service has no native unit.
-        self.node.run(
-            f"SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet -- {names} || "
-            f"systemctl enable --quiet -- {names} || :\nsystemctl restart -- {names}",
-            timeout=STOP_TIMEOUT,
-        )
+        if not self.node.succeeds(["env", "SYSTEMCTL_SKIP_SYSV=1", *enable], timeout=STOP_TIMEOUT):
+            self.node.attempt(enable, timeout=STOP_TIMEOUT)  # a generated unit cannot be enabled
+        self.node.run(["systemctl", "restart", "--", *names], timeout=STOP_TIMEOUT)
 
 
 def record_running(node: Node, listed: Contents, path: str = STOPPED) -> list[str]:
@@ -179,10 +189,9 @@ def paused(node: Node, listed: Contents) -> Iterator[None]:
     node does not restart, a timer starts the units again.
     """
     active = record_running(node, listed, PAUSED)
-    node.query(
-        f"systemd-run --quiet --collect --unit=mailha-resume --on-active={STOP_TIMEOUT:.0f} "
-        f"systemctl start -- {shlex.join(active)}"
-    )
+    timer = ["--quiet", "--collect", f"--unit={RESUME_UNIT}", f"--on-active={STOP_TIMEOUT:.0f}"]
+    # This fails if the timer of an interrupted run still exists.
+    node.attempt(["systemd-run", *timer, "systemctl", "start", "--", *active])
     try:
         stop(node, active)
         yield
@@ -193,9 +202,11 @@ def paused(node: Node, listed: Contents) -> Iterator[None]:
 
 def resume(node: Node) -> None:
     """Start the units that paused() stopped. A reboot would have started only the enabled ones."""
-    if node.exists(PAUSED):
-        start(node, node.run(f"cat {PAUSED}").split())
-        node.run(f"rm {PAUSED}; systemctl stop mailha-resume.timer 2>/dev/null || :")
+    names = node.read(PAUSED)
+    if names is not None:
+        start(node, names.split())
+        node.attempt(["systemctl", "stop", f"{RESUME_UNIT}.timer"])  # a reboot has removed it
+        node.remove(PAUSED)
 
 
 class StopSingleServer(Uncommitted):

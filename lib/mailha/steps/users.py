@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import itertools
 import re
-import shlex
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, Sequence
 
 from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.steps import renumbering
 from mailha.steps.step import Step
@@ -59,8 +60,9 @@ def _rows(text: str, width: int) -> list[list[str]]:
     return [row for row in rows if len(row) == width and row[2].isdigit()]
 
 
-def _read(node: Node) -> AccountFiles:
-    return AccountFiles(node.run("cat /etc/passwd"), node.run("cat /etc/group"))
+def read(node: Node) -> AccountFiles:
+    """Return the accounts of a node. Raises errors.Failed."""
+    return AccountFiles(node.run(["cat", "/etc/passwd"]), node.run(["cat", "/etc/group"]))
 
 
 @dataclass
@@ -115,43 +117,29 @@ def compare(source: AccountFiles, standby: AccountFiles) -> UserPlan:
     for name, user in users.items():
         if name not in standby.users:
             changes.create.append(name)
-            # Without --password the account is locked.
-            changes.commands.append(
-                [
-                    "useradd",
-                    *(["--system"] if user.uid < FIRST_REGULAR_UID else []),
-                    "--non-unique",
-                    "--no-create-home",
-                    "--no-user-group",
-                    "--no-log-init",
-                    "--uid",
-                    str(user.uid),
-                    "--gid",
-                    group_names.get(user.gid, "65534"),
-                    "--comment",
-                    user.comment,
-                    "--home-dir",
-                    user.home or "/",
-                    "--shell",
-                    user.shell,
-                    name,
-                ]
-            )
+            changes.commands.append(_useradd(name, user, group_names.get(user.gid, "65534")))
+    system_users = {name for name, user in users.items() if user.is_system}
     for group, members in source.members.items():
-        changes.commands += [
-            ["usermod", "--append", "--groups", group, name]
-            for name in members
-            if group in groups
-            and name in users
-            and users[name].is_system
-            and name not in standby.members.get(group, ())
-        ]
+        present = standby.members.get(group, ())
+        for name in members:
+            if group in groups and name in system_users and name not in present:
+                changes.commands.append(["usermod", "--append", "--groups", group, name])
     return changes
+
+
+def _useradd(name: str, user: PasswdEntry, group: str) -> list[str]:
+    """Return the command that creates an account. Without --password the account is locked."""
+    command = ["useradd"]
+    if user.uid < FIRST_REGULAR_UID:
+        command.append("--system")
+    command += ["--non-unique", "--no-create-home", "--no-user-group", "--no-log-init"]
+    command += ["--uid", str(user.uid), "--gid", group, "--comment", user.comment]
+    return [*command, "--home-dir", user.home or "/", "--shell", user.shell, name]
 
 
 def plan(source: Node, standby: Node) -> UserPlan:
     """Return what CreateUsers will do. Changes nothing; raises errors.Failed if it cannot work."""
-    changes = compare(_read(source), _read(standby))
+    changes = compare(read(source), read(standby))
     if changes.renumber:
         blockers = standby.call(renumbering.blockers, uids=changes.uids, gids=changes.gids)
         if blockers:
@@ -176,7 +164,7 @@ class CreateUsers(Step):
 
     def done(self) -> bool:
         """Return True if all accounts match and no renumbering is unfinished."""
-        changes = compare(_read(self._source), _read(self.node))
+        changes = compare(read(self._source), read(self.node))
         return not (changes.renumber or changes.commands or self.node.exists(renumbering.JOURNAL))
 
     def apply(self) -> str | None:
@@ -191,14 +179,17 @@ class CreateUsers(Step):
             )
         if changes.commands:
             # Some releases of useradd refuse a name such as anna@example.org without this option.
-            options = re.findall(r"--badnames?", self.node.query("useradd --help"))[:1]
+            options = re.findall(r"--badnames?", self.node.run(["useradd", "--help"]))[:1]
             for argv in changes.commands:
                 if argv[0] == "useradd" and not re.fullmatch(r"[a-z_][a-z0-9_-]*", argv[-1]):
                     argv[1:1] = options
-            # Use stdin, because the commands for thousands of users exceed the argument size limit.
-            self.node.run(
-                "sh -eu; sync",
-                timeout=TIMEOUT,
-                stdin="".join(f"{shlex.join(argv)}\n" for argv in changes.commands),
-            )
+            self.node.call(_create, commands=changes.commands, timeout=TIMEOUT)
         return "; ".join(remarks) or None
+
+
+@remote("users.create")
+def _create(machine: Machine, commands: Sequence[Sequence[str]]) -> None:
+    """Run the commands of a UserPlan in one request, because there may be thousands."""
+    for argv in commands:
+        machine.children.run(argv, timeout=TIMEOUT)
+    machine.children.run(["sync"], timeout=TIMEOUT)

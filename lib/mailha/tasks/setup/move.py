@@ -18,13 +18,13 @@ import json
 import shlex
 import time
 from dataclasses import dataclass
-from typing import Sequence
+from typing import Iterator, Sequence
 
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, Finding
 from mailha.node.machine import Machine
-from mailha.pair.node import Node, NodeUnreachable, local
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
 from mailha.pair.paths import DIRECTORY
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
@@ -83,6 +83,13 @@ StandardError=append:{LOG}
 WantedBy=multi-user.target
 """
 
+CANCEL = """unit=$1 plan=$2 committed=$3
+[ -e "$plan" ] || exit 0
+[ -e "$committed" ] || systemctl stop "$unit"
+[ ! -e "$plan" ] || systemctl start --no-block "$unit"
+"""
+"""Stops the unit. After a last-moment commit it must restart, even if the connection drops."""
+
 STANDBY_TIMEOUT = 120.0
 """How long the rollback waits for an unresponsive standby, in seconds."""
 
@@ -124,41 +131,57 @@ class MigrationPlan:
 
 def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
     """Return the steps of the migration."""
-    active, standby, site = pair.active, pair.standby, pair.site
-    copy, rehearsal_results = data.CopyState(), rehearsal.RehearsalResults()
-    site_programs = programs.rows_for_site(site.contents)
-    products = sorted(
-        set(site.contents.guarded.values()) - {site.contents.resource(part) for part in PARTS}
-    )
+    copy, results = data.CopyState(), rehearsal.RehearsalResults()
     return [
-        data.FirstCopy(pair, copy),
-        *([drbd.WaitForMirror(active, pair)] if site.mirror else []),
-        rehearsal.Baseline(pair, rehearsal_results, plan.own, plan.network),
-        ports.CompareFirewalls(pair, may_close=plan.close_ports),
-        # The first copy of the configuration is slow, so it runs while clients are still served.
-        configuration.CopyConfiguration(standby, pair),
-        *([postfix.CopyQueueMounts(pair)] if programs.POSTFIX in site_programs else []),
-        configuration.Configure(active, pair),
-        units.StopSingleServer(active, pair),
-        data.LastCopy(pair, copy, rehearsal.queues(site)),
-        units.DistributeContents(active, pair),
-        configuration.CopyConfiguration(standby, pair),
-        units.StartOnBoth(standby, pair),
-        *(rehearsal.Rehearse(node, pair, rehearsal_results, copy) for node in pair.nodes),
-        accepted_mail.SaveAcceptedMail(pair),
-        data.DiscardRehearsal(pair, copy),
-        data.Commit(pair, plan.mark),
-        # From here until the site has started, no step needs the standby, so its failure cannot
-        # keep the mail down.
-        data.SetAside(pair),
-        cluster.LoadSite(pair),
-        cluster.WaitForSite(pair),
-        configuration.KeepReplaced(active),
-        *(configuration.RelayLocalMail(node, pair, site_programs) for node in pair.nodes),
-        cluster.GuardProducts(standby, products),
-        configuration.PushConfiguration(pair),
-        *watch_timer.timer_steps(pair),
+        *_steps_while_serving(pair, plan, copy, results),
+        *_steps_until_commit(pair, plan, copy, results),
+        *_steps_after_commit(pair),
     ]
+
+
+def _steps_while_serving(
+    pair: Pair, plan: MigrationPlan, copy: data.CopyState, results: rehearsal.RehearsalResults
+) -> Iterator[Step]:
+    yield data.FirstCopy(pair, copy)
+    if pair.site.mirror:
+        yield drbd.WaitForMirror(pair.active, pair)
+    yield rehearsal.Baseline(pair, results, plan.own, plan.network)
+    yield ports.CompareFirewalls(pair, may_close=plan.close_ports)
+    # The first copy of the configuration is slow, so it runs while clients are still served.
+    yield configuration.CopyConfiguration(pair.standby, pair)
+    if programs.POSTFIX in programs.rows_for_site(pair.site.contents):
+        yield postfix.CopyQueueMounts(pair)
+    yield configuration.Configure(pair.active, pair)
+
+
+def _steps_until_commit(
+    pair: Pair, plan: MigrationPlan, copy: data.CopyState, results: rehearsal.RehearsalResults
+) -> Iterator[Step]:
+    yield units.StopSingleServer(pair.active, pair)
+    yield data.LastCopy(pair, copy, rehearsal.queues(pair.site))
+    yield units.DistributeContents(pair.active, pair)
+    yield configuration.CopyConfiguration(pair.standby, pair)
+    yield units.StartOnBoth(pair.standby, pair)
+    for node in pair.nodes:
+        yield rehearsal.Rehearse(node, pair, results, copy)
+    yield accepted_mail.SaveAcceptedMail(pair)
+    yield data.DiscardRehearsal(pair, copy)
+    yield data.Commit(pair, plan.mark)
+
+
+def _steps_after_commit(pair: Pair) -> Iterator[Step]:
+    listed = pair.site.contents
+    # Until the site has started, no step needs the standby. Its failure cannot keep the mail down.
+    yield data.SetAside(pair)
+    yield cluster.LoadSite(pair)
+    yield cluster.WaitForSite(pair)
+    yield configuration.KeepReplaced(pair.active)
+    for node in pair.nodes:
+        yield configuration.RelayLocalMail(node, pair, programs.rows_for_site(listed))
+    products = set(listed.guarded.values()) - {listed.resource(part) for part in PARTS}
+    yield cluster.GuardProducts(pair.standby, sorted(products))
+    yield configuration.PushConfiguration(pair)
+    yield from watch_timer.timer_steps(pair)
 
 
 # Called by `mailha setup`, on either node
@@ -167,12 +190,14 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
 def begin(original: Node, plan: MigrationPlan, *, debug: bool) -> None:
     """Start the unit on the original node. Raises errors.Failed."""
     with Uninterrupted():
-        original.run(f"rm -f {LOG} {CAUSE} {BEGUN} {STOPPED} {COMMITTED}")
+        original.remove(LOG, CAUSE, BEGUN, STOPPED, COMMITTED)
         original.write(UNIT_FILE, UNIT_TEXT.format(options=" --debug" if debug else ""))
-        original.run(f"systemctl daemon-reload; systemctl enable --quiet {UNIT}; sync")
+        units.reload(original)
+        original.run(["systemctl", "enable", "--quiet", UNIT])
+        original.run(["sync"])
         # Write the plan last: a later run that finds the plan assumes that the unit exists.
         original.write(PLAN, plan.to_json(), 0o600)
-        original.run(f"systemctl start {UNIT}")
+        original.run(["systemctl", "start", UNIT])
 
 
 def is_in_progress(node: Node) -> bool:
@@ -192,7 +217,7 @@ def follow(original: Node, show: Reporter) -> None:
     """
     log = _Log(original, show)
     try:
-        original.run(f"[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}")
+        _resume(original)
         state = log.follow()
     except NodeUnreachable as error:
         raise NodeUnreachable(
@@ -202,7 +227,7 @@ def follow(original: Node, show: Reporter) -> None:
         ) from None
     if state == "ended" and original.exists(COMMITTED):
         return
-    cause = original.query(f"cat {CAUSE}") or "the migration was interrupted"
+    cause = (original.read(CAUSE) or "").strip() or "the migration was interrupted"
     if state == "ended":
         raise errors.Failed(f"{cause}. The single server is running on {original.name} as before")
     raise errors.Failed(
@@ -210,21 +235,24 @@ def follow(original: Node, show: Reporter) -> None:
     )
 
 
+def _resume(original: Node) -> None:
+    """Start the unit, unless the migration has ended."""
+    try:
+        if original.exists(PLAN):
+            original.run(["systemctl", "start", "--no-block", UNIT])
+    except CommandFailed:
+        if original.exists(PLAN):  # otherwise the unit has just removed itself
+            raise
+
+
 def cancel(original: Node) -> str:
     """Roll back an uncommitted migration, and describe the result. Raises errors.Failed."""
-    original.run(
-        f"""[ -e {PLAN} ] || exit 0
-[ -e {COMMITTED} ] || systemctl stop {UNIT}
-[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""",
-        timeout=3 * units.STOP_TIMEOUT,
-    )
-    if not original.exists(PLAN):
-        return (
-            "The site is in the cluster."
-            if original.exists(COMMITTED)
-            else f"The single server is running on {original.name} as before."
-        )
-    return f"The migration continues on {original.name}; 'mailha setup' shows the progress."
+    original.script(CANCEL, UNIT, PLAN, COMMITTED, timeout=3 * units.STOP_TIMEOUT)
+    if original.exists(PLAN):
+        return f"The migration continues on {original.name}; 'mailha setup' shows the progress."
+    if original.exists(COMMITTED):
+        return "The site is in the cluster."
+    return f"The single server is running on {original.name} as before."
 
 
 class _Log:
@@ -239,11 +267,8 @@ class _Log:
         """Show new lines until the unit has ended or is waiting to restart. Return its state."""
         has_run = False
         while True:
-            state, *lines = self._original.run(
-                f"state=$(systemctl show --property=SubState --value {UNIT})\n"
-                f"case $state in dead|failed|auto-restart*) [ -e {PLAN} ] || state=ended ;; esac\n"
-                f'echo "$state"; cat {LOG} 2>/dev/null || :'
-            ).splitlines()
+            state = self._state()  # before the log is read, so that no last line is missed
+            lines = (self._original.read(LOG) or "").rstrip().splitlines()
             for line in lines[self._lines_shown :]:
                 self._show(line)
             self._lines_shown = len(lines)
@@ -251,6 +276,12 @@ class _Log:
                 return state
             has_run = has_run or not state.startswith(("auto-restart", "dead"))
             time.sleep(POLL_INTERVAL)
+
+    def _state(self) -> str:
+        """Return the unit's SubState, or "ended" if it will not run again."""
+        state = self._original.run(["systemctl", "show", "--property=SubState", "--value", UNIT])
+        is_idle = state in ("dead", "failed") or state.startswith("auto-restart")
+        return "ended" if is_idle and not self._original.exists(PLAN) else state
 
 
 def check_migration(machine: Machine) -> list[Finding]:
@@ -332,9 +363,10 @@ def roll_back(machine: Machine, say: Reporter) -> None:
         units.stop(active, site.contents.guarded)
         configuration.restore(active)
         units.remove_guards(active, site.contents.guarded)
-        for name in units.start(active, active.run(f"cat {STOPPED}").split()):
+        for name in units.start(active, active.run(["cat", STOPPED]).split()):
             say(f"  warning: {name} failed to start; see 'journalctl -u {shlex.quote(name)}'")
-    active.run(f"rm -f {contents.FILE} {STOPPED}; sync")
+    active.remove(contents.FILE, STOPPED)
+    active.run(["sync"])
     data.unmount(site, active)
 
     def is_standby_stopped() -> bool:
@@ -364,7 +396,7 @@ def roll_back(machine: Machine, say: Reporter) -> None:
 
 def _remove_unit(node: Node) -> None:
     """Remove the unit and its state files. The log stays."""
-    node.run(
-        f"rm -f {PLAN} {BEGUN} {STOPPED}; sync {DIRECTORY}\n"
-        f"systemctl disable --quiet --no-reload {UNIT}; rm -f {UNIT_FILE}"
-    )
+    node.remove(PLAN, BEGUN, STOPPED)
+    node.run(["sync", DIRECTORY])
+    node.run(["systemctl", "disable", "--quiet", "--no-reload", UNIT])
+    node.remove(UNIT_FILE)

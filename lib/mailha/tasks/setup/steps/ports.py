@@ -75,8 +75,10 @@ def exposed(pair: Pair) -> dict[Node, dict[str, list[str]]]:
     today = pair.active.call(
         _closed_today, ip=pair.site.ip, ports=sorted(observation.public_ports(pair.site.contents))
     )
+    if not today:
+        return {}
     by_node = {}
-    for node in pair.nodes if today else ():
+    for node in pair.nodes:
         if ports := node.call(_open_ports, ip=pair.site.ip, ports=list(map(int, today))):
             by_node[node] = {port: today[port] for port in map(str, ports)}
     return by_node
@@ -98,8 +100,9 @@ class CompareFirewalls(Uncommitted):
         """Write the lists. The start of the site loads them, in the rehearsal too."""
         remarks = []
         try:
-            for node, allowed in exposed(self.pair).items() if self._may_close else ():
-                remarks.append(self._close(node, allowed))
+            if self._may_close:
+                for node, allowed in exposed(self.pair).items():
+                    remarks.append(self._close(node, allowed))
         except CommandFailed as error:
             remarks.append(f"warning: setup closes no port: {error}")
         listed = self.site.contents.to_json()
@@ -122,12 +125,11 @@ class CompareFirewalls(Uncommitted):
         )
         ports = port_check.describe(list(allowed))
         try:
-            if not node.test("command -v nft"):
+            if not node.has_program("nft"):
                 node.call(packages.install_named, names=["nftables"], timeout=packages.TIMEOUT)
         except CommandFailed:
-            return f"warning: {node.name} cannot close {ports} without nft; " + install_hint(
-                node, "nftables"
-            )
+            hint = install_hint(node, "nftables")
+            return f"warning: {node.name} cannot close {ports} without nft; {hint}"
         return f"{node.name} closes {ports} at the floating address: see {closed_ports.FILE} there"
 
 
