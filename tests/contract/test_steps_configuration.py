@@ -7,10 +7,11 @@ import pytest
 from two_machines import ADDRESS
 
 from mailha.common import errors
-from mailha.pair import node
+from mailha.pair import keys
 from mailha.products import programs
-from mailha.steps import configuration, edited_files, host_names, postfix, users
+from mailha.steps import config_sync, configuration, host_names, queue_mounts, users
 from mailha.sync.peers import AUTHORIZED_KEYS
+from mailha.tasks.setup.steps import edited_files, program_settings
 from mailserver import recipe
 from twonode import layer
 
@@ -29,7 +30,7 @@ def test_key_of_root_survives_setup(machines):
     machines.bob.write(AUTHORIZED_KEYS, own, 0o600)
     machines.bob.sh("mailha setup --join 'ssh-ed25519 DDDD mailha-setup'")
     assert machines.bob.read(AUTHORIZED_KEYS) == f"{own}\nssh-ed25519 DDDD mailha-setup\n"
-    node.remove_keys(machines.nodes)
+    keys.remove_keys(machines.nodes)
     assert machines.bob.read(AUTHORIZED_KEYS) == f"{own}\n"
 
 
@@ -42,8 +43,8 @@ def test_settings_keep_lines_owners_and_links_and_are_rolled_back(machines):
         alice.write(path, text, 0o640)
     alice.write("/usr/local/bin/redis-cli", "#!/bin/sh\necho OK  # a stand-in\n", 0o755)
     alice.sh("chown -R mail: /etc/redis; ln -sf ../site/main.cf /etc/postfix/main.cf")
-    alice.node.call(edited_files.save, patterns=configuration.files_of(rows))
-    configuration.configure(pair, rows)
+    alice.node.call(edited_files.save, patterns=program_settings.files_of(rows))
+    program_settings.configure(pair, rows)
     assert alice.read(REDIS) == "requirepass secret\r\nappendonly yes\r\n"
     assert alice.sh(f"stat -c '%U %a' {REDIS}") == "mail 640"
     assert alice.read("/etc/site/main.cf").startswith("biff = no\n\nmyhostname = ")
@@ -53,8 +54,8 @@ def test_settings_keep_lines_owners_and_links_and_are_rolled_back(machines):
     alice.write("/etc/other", "root's")
     alice.sh(f"ln -sf ../other {REDIS}; chown -h mail {REDIS}")
     with pytest.raises(errors.Failed, match="link that a user can change"):
-        configuration.configure(pair, [programs.REDIS])
-    configuration.restore(alice.node)
+        program_settings.configure(pair, [programs.REDIS])
+    program_settings.restore(alice.node)
     assert {path: alice.read(path) for path in old} == old and alice.read("/etc/other") == "root's"
 
 
@@ -65,7 +66,7 @@ def test_link_of_a_user_does_not_redirect_a_mount_of_the_chroot(machines):
         mount {directory}/run/socket""")
     machines.bob.sh(f"install -d -o mail {directory}; cd {directory}; "
                     "ln -s /etc run; chown -h mail run")
-    step = postfix.CopyQueueMounts(machines.plan(directories=[]))
+    step = queue_mounts.CopyQueueMounts(machines.plan(directories=[]))
     assert "link that a user can change" in str(step.apply())
     assert not machines.bob.path("/etc/socket").exists()
     machines.bob.sh(f"rm {directory}/run")
@@ -105,7 +106,7 @@ def test_pairing_uses_the_port_in_ssh_config_and_notices_a_redirected_name(machi
     alice.write("/root/.ssh/config", "Host second\nHostName ha2\nPort 2222\n")
     alice.sh(f"echo {bob.address} ha2 >>/etc/hosts")
     peer = node.Node(alice.machine, "bob", "second")
-    configuration.PairNodes(alice.node, peer).apply()
+    config_sync.PairNodes(alice.node, peer).apply()
     assert '"address": "ha2", "port": 2222' in alice.read("/etc/mailha/sync/peers/bob")
     assert '"port": 22}' in bob.read("/etc/mailha/sync/peers/alice")
     bob.write("/etc/hosts", f"{bob.address} alice\n")

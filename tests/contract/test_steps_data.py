@@ -12,9 +12,10 @@ from mailha.check import site as check_site
 from mailha.common import errors
 from mailha.services import contents
 from mailha.site import originals, source_mounts
-from mailha.steps import data, holders, homes, volumes
+from mailha.steps import homes, volumes
+from mailha.steps.state import MOVED
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
-from mailha.tasks.setup.steps import single
+from mailha.tasks.setup.steps import data, holders, single, transfer
 
 pytestmark = pytest.mark.extended
 
@@ -30,11 +31,11 @@ def formatted(machines, directories=("/var/vmail",), **answers):
 
 
 def first_copy(pair):
-    data.FirstCopy(pair, data.CopyState()).apply()
+    transfer.FirstCopy(pair, transfer.CopyState()).apply()
 
 
 def test_copy_says_how_far_it_is(machines):
-    step, reports = data.FirstCopy(formatted(machines), data.CopyState()), []
+    step, reports = transfer.FirstCopy(formatted(machines), transfer.CopyState()), []
     machines.alice.sh("head -c 20M /dev/urandom >/var/vmail/large")
     step.meter.finish = lambda: reports.append(step.progress())
     step.apply()
@@ -58,7 +59,7 @@ def test_setup_after_undo_does_not_delete_the_only_copy(machines):
         first_copy(pair)
     alice.sh(f"mount --bind {MOUNT_POINT}/var/vmail /var/vmail")
     with pytest.raises(errors.Failed, match="/var/vmail is on /dev/old already"):
-        data.DiscardRehearsal(pair, data.CopyState()).apply()
+        transfer.DiscardRehearsal(pair, transfer.CopyState()).apply()
     assert alice.read(MOUNT_POINT + MESSAGE) == "only copy"
 
 
@@ -70,11 +71,11 @@ def test_only_the_uncommitted_copy_is_cleaned(machines):
     alice.path("/var/vmail/link").symlink_to("/srv/queue")
     first_copy(pair)
     alice.path("/var/vmail/stale").unlink()
-    data.LastCopy(pair, data.CopyState(), ["/var/vmail/*/input"]).apply()
+    transfer.LastCopy(pair, transfer.CopyState(), ["/var/vmail/*/input"]).apply()
     assert alice.read("/srv/queue/input/1") == "queued"
     assert alice.sh(f"mount /dev/san {MOUNT_POINT}; find {MOUNT_POINT} -type f") \
         == MOUNT_POINT + MESSAGE
-    alice.write(f"{MOUNT_POINT}/{data.MOVED}", "rehearsal\n")
+    alice.write(f"{MOUNT_POINT}/{MOVED}", "rehearsal\n")
     with pytest.raises(errors.Failed, match="may not delete"):
         first_copy(pair)
 
@@ -111,7 +112,8 @@ def test_writers_of_the_old_directory_prevent_the_commit(machines, monkeypatch):
         for writer in ("cd /var/vmail/job", "exec 3>/home/admin/mbox",
                        in_namespace("mount --bind /var/vmail/box /mnt")):
             stack.enter_context(alice.running(writer))
-        for step in (data.LastCopy(pair, data.CopyState(), []), data.Commit(pair, "id")):
+        for step in (transfer.LastCopy(pair, transfer.CopyState(), []),
+                     transfer.Commit(pair, "id")):
             with pytest.raises(errors.Failed) as refusal:
                 step.apply()
             for words in ("works in /var/vmail/job", "has opened /home/admin/mbox",
@@ -139,8 +141,8 @@ def test_directory_keeps_its_mount_options_and_its_old_files_are_reported(machin
     pair = formatted(machines, None, stays=["/srv/anna/local"])
     alice.path("/srv/anna").symlink_to("/etc")
     first_copy(pair)
-    data.Commit(pair, "id").apply()
-    assert "/var/vmail has a mount" in data.SetAside(pair).apply()
+    transfer.Commit(pair, "id").apply()
+    assert "/var/vmail has a mount" in transfer.SetAside(pair).apply()
     bob.write("/srv/anna/local")
     bob.write(contents.FILE, pair.site.contents.to_json())
     bob.sh(f"mkdir {MOUNT_POINT}; mount -o noatime /dev/san {MOUNT_POINT}; {SITE_MOUNTS} start")

@@ -9,8 +9,7 @@ from two_machines import ADDRESS, AGENTS, LIBRARY
 from mailha.products import programs
 from mailha.services import contents
 from mailha.site import closed_ports, observation, senders
-from mailha.steps import configuration
-from mailha.tasks.setup.steps import ports
+from mailha.tasks.setup.steps import ports, program_settings
 from mailserver import recipe
 from twonode import layer
 from twonode.pair import INTERFACE, NETWORK
@@ -156,7 +155,7 @@ def test_mail_does_not_leave_from_an_unchecked_address(machines, pair):
     assert private.startswith("note:") and "10.0.0.5 is a private address" in private
 
     loss = f"{new} has no PTR record and is not permitted by the SPF record of shop.example"
-    assert loss in configuration.configure(pair, [programs.POSTFIX])
+    assert loss in program_settings.configure(pair, [programs.POSTFIX])
     check = f"""cd {LIBRARY}/..; python3 $options -c "from mailha.check import senders
 for finding in senders.notes(senders.Machine(), ['{old}']):
     print(finding.level, finding.check, finding.found)" """

@@ -8,8 +8,9 @@ import pytest
 from mailha.common import errors
 from mailha.services import contents
 from mailha.site import render
-from mailha.steps import accepted_mail, data, rehearsal, state, units, volumes
+from mailha.steps import state, volumes
 from mailha.tasks.setup import move
+from mailha.tasks.setup.steps import accepted_mail, baseline, rehearsal, transfer
 
 pytestmark = pytest.mark.extended
 
@@ -31,8 +32,8 @@ def test_failed_unit_is_explained_at_once_and_an_accepted_message_is_kept(machin
     bob.add_unit("fail2ban.service", ActiveState="failed", SubState="failed")
     bob.write("/usr/bin/journalctl", JOURNALCTL, 0o755)
     volumes.FormatDisk(pair, site.volumes[0], "id", journal_data=False).apply()
-    data.FirstCopy(pair, data.CopyState()).apply()
-    units.DistributeContents(pair.active, pair).apply()
+    transfer.FirstCopy(pair, transfer.CopyState()).apply()
+    transfer.DistributeContents(pair.active, pair).apply()
     alice.write(state.PLAN, move.MigrationPlan(site, alice.address, bob.address, "id").to_json())
     said = []
 
@@ -42,8 +43,8 @@ def test_failed_unit_is_explained_at_once_and_an_accepted_message_is_kept(machin
         with pytest.raises(errors.Failed, match=(
                 "fail2ban.service has failed on bob; its first error: .*any log file.*"
                 "last log line: .*Async.*create what is missing on bob")):
-            rehearsal.Rehearse(pair.standby, pair, rehearsal.RehearsalResults(),
-                               data.CopyState()).apply()
+            rehearsal.Rehearse(pair.standby, pair, baseline.RehearsalResults(),
+                               transfer.CopyState()).apply()
         bob.write("/var/vmail/anna/new/2", "Subject: accepted\n")
         move.roll_back(alice.machine, said.append)
 

@@ -8,7 +8,8 @@ import pytest
 from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.questions import Questions
-from mailha.steps import corosync, data, disk, drbd, volumes
+from mailha.steps import corosync, disk, drbd, volumes
+from mailha.steps.state import MOVED
 from mailha.tasks.setup import move
 from mailha.tasks.setup.disk_questions import DiskQuestions
 from mailha.tasks.setup.steps import sbd
@@ -51,7 +52,7 @@ def test_disk_is_erased_only_with_the_contents_that_were_confirmed(machines, mon
     step.apply()
     put_file(alice, "/dev/san", mkfs=False)
     assert step.done()
-    put_file(alice, "/dev/san", data.MOVED, mkfs=False)
+    put_file(alice, "/dev/san", MOVED, mkfs=False)
     with pytest.raises(errors.Failed, match="holds mail from an earlier setup"):
         step.apply()
 

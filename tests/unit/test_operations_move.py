@@ -16,8 +16,9 @@ from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, NodeUnreachable
 from mailha.site.model import Pair
-from mailha.steps import cluster, data, watch_timer
+from mailha.steps import cluster, watch_timer
 from mailha.tasks.setup import move
+from mailha.tasks.setup.steps import data, transfer
 
 PLAN = move.MigrationPlan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
 
@@ -68,7 +69,7 @@ def test_timer_starts_on_both_nodes_after_the_site_runs():
     pair = scripted({"systemctl start": errors.Failed("the probe has failed")})
     steps = move.steps(pair, PLAN)
     kinds = [type(step) for step in steps]
-    assert kinds.index(data.Commit) < kinds.index(cluster.WaitForSite) \
+    assert kinds.index(transfer.Commit) < kinds.index(cluster.WaitForSite) \
         < kinds.index(watch_timer.StartTimer)
     for step in steps[kinds.index(watch_timer.StartTimer):]:
         step.apply()

@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from mailha.node.machine import Machine
-from mailha.steps import accepted_mail
+from mailha.tasks.setup.steps import accepted_mail
 
 OLD, NEW, TEST = (b"Received: by mx\nSubject: %s\n\ntext\n" % subject
                   for subject in (b"old", b"new", b"mailha-rehearsal-1"))

@@ -20,8 +20,9 @@ from mailha.pair.cluster import MODIFY
 from mailha.services.contents import Contents
 from mailha.site import model
 from mailha.steps import cluster, runner
-from mailha.steps.postfix import TO_MAILDROP, AddPostfix, CopyQueueMounts
+from mailha.steps.queue_mounts import CopyQueueMounts
 from mailha.tasks.setup import running_pair
+from mailha.tasks.setup.steps.postfix import TO_MAILDROP, AddPostfix
 
 STARTS = '<rsc_op id="{0}" operation="{1}" on_node="{2}"><primitive id="{3}"/></rsc_op>'
 PLANNED = ("monitor", "bob", "postfix"), ("start", "bob", "postfix")

@@ -14,6 +14,9 @@ from mailha.pair.ssh import login
 FILES_VANISHED = 24
 """rsync's exit code if files were deleted during the copy."""
 
+COPY_TIMEOUT = 7 * 24 * 3600.0
+"""Timeout for copying the mail, in seconds. It is practically unlimited."""
+
 
 def rsync(
     source: Node,

@@ -1,17 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Adjust the site's configuration for a pair, and make its first copy to the standby.
+"""Inspect the site's configuration, and make its first copy to the standby.
 
 After the first copy, config-sync keeps the nodes in sync. It must not run before setup's point of
-no return (data.Commit), because it could overwrite the configuration of the original node.
+no return, because it could overwrite the configuration of the original node.
 
-"listed" is the site list, which says what moves with the mail. "rows" are entries of the table in
-mailha.products.programs, which says how to adjust each program.
+"listed" is the site list, which says what moves with the mail.
 """
 
 from __future__ import annotations
 
 import glob
-import itertools
 import os
 import re
 from contextlib import suppress
@@ -23,30 +21,20 @@ from mailha.node.commands import ChildFailed
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.copying import rsync
-from mailha.pair.node import NO_SUCH_PROGRAM, Node
-from mailha.pair.paths import BACKUP_SUFFIX, KEY, KNOWN_HOSTS
-from mailha.pair.waiting import wait_until
-from mailha.products import programs
-from mailha.products.programs import Program
+from mailha.pair.copying import COPY_TIMEOUT, rsync
+from mailha.pair.node import Node
 from mailha.services import contents, guards
 from mailha.services.contents import Contents
-from mailha.site import senders
 from mailha.site.model import Pair
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
-from mailha.steps import corosync, edited_files, host_names, skeleton, units
-from mailha.steps.data import COPY_TIMEOUT
+from mailha.steps import host_names, skeleton
 from mailha.steps.state import Uncommitted
-from mailha.steps.step import Step
-from mailha.sync import accounts, node_identity, own_files, peers, safe_paths, selection
+from mailha.sync import accounts, node_identity, own_files, safe_paths, selection
 from mailha.sync.scanning import FILE, Scanner
 
 OVERWRITTEN = "/var/lib/mailha/before-setup"
 """Where the standby keeps the files that the first copy replaced or removed."""
-
-SENDER_TIMEOUT = 20.0
-"""Seconds to wait for the config-sync sender to start, or to restart after a profile change."""
 
 SCAN_TIMEOUT = 600.0
 MAX_SIZE = 1 << 20
@@ -223,70 +211,6 @@ def _connected_servers(machine: Machine) -> set[str]:
     }
 
 
-def fixed_addresses(pair: Pair) -> list[str]:
-    """Return the IPv4 addresses of both nodes."""
-    addresses = []
-    for node in pair.nodes:
-        addresses += [str(card.interface.ip) for card in corosync.cards(node)]
-    return [address for address in addresses if address != pair.site.ip]
-
-
-def configure(pair: Pair, rows: Sequence[Program]) -> str:
-    """Apply the given rows of the program table on the active node; return their warnings."""
-    arguments = (pair.site.ip, " ".join(fixed_addresses(pair)))
-    warnings: list[str] = []
-    if programs.POSTFIX in rows or programs.EXIM in rows:
-        warnings += pair.active.call(senders.remarks_before_binding, sources=[pair.site.ip])
-    with edited_files.preserved(pair.active, files_of(rows)):
-        for row in rows:
-            if row.configure:
-                script = programs.CONFIGURE_VARIABLES + row.configure
-                warnings.append(pair.active.run_editor(script, *arguments, timeout=SCAN_TIMEOUT))
-    return "\n".join(filter(None, warnings))
-
-
-def files_of(rows: Sequence[Program]) -> list[str]:
-    """Return the patterns of the files that these rows change."""
-    return list(dict.fromkeys(itertools.chain.from_iterable(row.files for row in rows)))
-
-
-def back_up(node: Node, rows: Sequence[Program]) -> None:
-    """Back up the files that these rows change, unless an earlier setup has done so."""
-    node.call(edited_files.back_up, patterns=files_of(rows))
-
-
-class Configure(Uncommitted):
-    """Change the settings that would tie the site to the original node."""
-
-    title = "adjust the settings that a pair needs"
-
-    def apply(self) -> str:
-        """Back up the files for a rollback, and change them."""
-        rows = programs.rows_for_site(self.site.contents)
-        units.record_running(self.node, self.site.contents)
-        self.node.call(edited_files.save, patterns=files_of(rows))
-        return configure(self.pair, rows)
-
-
-def restore(node: Node) -> None:
-    """Undo the changes made by Configure. Raises errors.Failed."""
-    node.call(edited_files.restore)
-
-
-class KeepReplaced(Step):
-    """Keep the original of each file that Configure has changed, next to the new file."""
-
-    title = f"keep the changed configuration files as *{BACKUP_SUFFIX}"
-
-    def done(self) -> bool:
-        """Return True if the backups are no longer in setup's directory."""
-        return not self.node.exists(edited_files.LIST)
-
-    def apply(self) -> None:
-        """Copy the files."""
-        self.node.call(edited_files.keep)
-
-
 @remote("configuration.selected")
 def _selected(machine: Machine, listed: str) -> list[str]:
     """Return the paths that are copied."""
@@ -419,152 +343,3 @@ class CopyConfiguration(Uncommitted):
     def apply(self) -> str:
         """Copy the files and accounts, and return warnings."""
         return copy(self.pair, self.site.contents)
-
-
-class PairNodes(Step):
-    """Exchange the config-sync keys.
-
-    node: this machine.
-    """
-
-    title = "exchange the config-sync keys with the other node"
-
-    def __init__(self, node: Node, peer: Node) -> None:
-        super().__init__(node)
-        self._peer = peer
-
-    def done(self) -> bool:
-        """Return True if each node can reach the other one with its key."""
-        return _reaches(self.node, self._peer) and _reaches(self._peer, self.node)
-
-    def apply(self) -> None:
-        """Pair the nodes, using setup's SSH login."""
-        options = (
-            "BatchMode=yes",
-            f"IdentityFile={KEY}",
-            "StrictHostKeyChecking=accept-new",
-            f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
-        )
-        # config-sync does not read ssh_config, where the login may have its address and port.
-        address, port = _ssh_destination(self.node, self._peer.address)
-        command = ["mailha", "sync", "pair", self._peer.name, "--address", address, "--port", port]
-        command += ["--own-port", _sshd_port(self.node, port), "--login", self._peer.address]
-        command += [f"--ssh-option={option}" for option in options]
-        self.node.run(command)
-
-
-def _reaches(node: Node, peer: Node) -> bool:
-    if not node.exists(f"{peers.PEERS}/{peer.name}"):
-        return False
-    return node.succeeds(["mailha", "sync", "pair", peer.name, "--list"])
-
-
-def _ssh_destination(node: Node, address: str) -> tuple[str, str]:
-    """Return the host and the port to which ssh connects for an address."""
-    output = node.run(["ssh", "-G", "-l", "root", "--", address])
-    settings = dict(re.findall(r"(?m)^(hostname|port) (\S+)$", output))
-    return settings.get("hostname", address), settings.get("port", str(peers.SSH_PORT))
-
-
-def _sshd_port(node: Node, preferred: str) -> str:
-    """Return a port of a node's SSH server, for which systemd may listen."""
-    if node.succeeds(["systemctl", "is-active", "--quiet", "ssh.socket"]):
-        output = node.run(["systemctl", "show", "--property=Listen", "ssh.socket"])
-    else:
-        output = node.attempt(["sshd", "-T"]).stdout  # fails without /run/sshd, or without OpenSSH
-    ports: list[str] = re.findall(
-        r"(?m)^(?:listenaddress |Listen=)(?!127\.|\[::1])\S+:(\d+)\b", output
-    )
-    return ports[0] if ports and preferred not in ports else preferred
-
-
-class RelayLocalMail(Step):
-    """Relay mail from a node's local programs while the node is the standby."""
-
-    title = "relay mail from the node's local programs through the floating address"
-
-    def __init__(self, node: Node, pair: Pair, rows: Sequence[Program]) -> None:
-        super().__init__(node)
-        self._pair = pair
-        self._rows = [row for row in rows if row.standby]
-
-    def done(self) -> bool:
-        """Return True if the site has no MTA that can relay, or the relay's unit is enabled."""
-        if not self._rows:
-            return True
-        is_enabled = ["systemctl", "is-enabled", "--quiet"]
-        return any(self.node.succeeds([*is_enabled, unit]) for unit in programs.RELAY_UNITS)
-
-    def apply(self) -> None:
-        """Configure and enable the null client."""
-        for row in self._rows:
-            script = programs.STANDBY_VARIABLES + row.standby
-            self.node.script(script, self._pair.site.ip, _origin(self._pair.active))
-
-
-class SetRelayOrigin(Step):
-    """In a running pair, copy the active node's myorigin setting to the standby's Postfix.
-
-    Earlier releases did not set it on the standby, and the administrator may have changed it on the
-    active node since setup.
-    """
-
-    title = "send root's mail from the standby to the address that the active node uses"
-
-    def __init__(self, node: Node, active: Node) -> None:
-        super().__init__(node)
-        self._active = active
-
-    def done(self) -> bool:
-        """Return True if the node has no relay for local mail, or the relay has this myorigin."""
-        if not self.node.exists(programs.STANDBY_POSTFIX_FILE):
-            return True
-        result = self.node.attempt(["postconf", "-c", programs.STANDBY_POSTFIX, "-nh", "myorigin"])
-        return result.code == 0 and result.stdout.strip() == _origin(self._active)
-
-    def apply(self) -> None:
-        """Change the relay's settings. The relay runs only while its node is the standby."""
-        self.node.script(programs.CHANGE_RELAY_ORIGIN, _origin(self._active))
-
-
-def _origin(active: Node) -> str:
-    """Return the domain that Postfix on the active node appends to "root", or Postfix's default."""
-    # On a site with Exim, postconf is missing or has no main.cf.
-    origin = active.run(["postconf", "-xh", "myorigin"], accept=(0, 1, NO_SUCH_PROGRAM))
-    if origin.startswith("/"):  # Debian allows the name of a file
-        origin = (active.read(origin) or "").partition("\n")[0].strip()
-    return origin or "$myhostname"
-
-
-class PushConfiguration(Step):
-    """Wait until config-sync reports that the nodes are in sync."""
-
-    title = "compare the nodes with config-sync"
-
-    def __init__(self, pair: Pair) -> None:
-        super().__init__(pair.active)
-        self._resource = pair.site.sync
-
-    def done(self) -> bool:
-        """Return False: the comparison always runs."""
-        return False
-
-    def apply(self) -> str | None:
-        """Send the differences. The mail services are running, so a failure is only a warning."""
-        push = ["mailha", "sync", "push", self._resource, "--timeout", f"{SCAN_TIMEOUT:.0f}"]
-        failures: list[errors.Failed] = []
-
-        def is_pushed() -> bool:
-            try:
-                self.node.run(push, timeout=SCAN_TIMEOUT + 30)
-            except errors.Failed as error:
-                failures.append(error)
-                return False
-            return True
-
-        if wait_until(SENDER_TIMEOUT, is_pushed):
-            return None
-        return (
-            f"warning: part of the configuration is missing on the standby: {failures[-1]}; "
-            "'mailha sync status' shows more"
-        )

@@ -16,7 +16,7 @@ from mailha.common import errors
 from mailha.pair.node import NO_SUCH_PROGRAM, TIMEOUT, Node, shell
 from mailha.site.disks import LVM_OPTIONS, probe, probe_tag
 from mailha.steps import blocks, proofs
-from mailha.steps.data import MOVED
+from mailha.steps.state import MOVED
 
 LABEL = "mailha"
 """The label of a file system that setup has created. It proves nothing: see proofs."""

@@ -29,6 +29,9 @@ COMMITTED = f"{DIRECTORY}/committed"
 REPLACED = f"{DIRECTORY}/replaced"
 """A directory with the configuration files as they were before the move changed them."""
 
+MOVED = ".mailha-moved"
+"""The file that marks the mail on a disk as the valid copy. It contains the setup id."""
+
 
 class Uncommitted(Step):
     """A step before the point of no return. It is done only when the whole move is committed."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Write the site list and the guards, and stop or start units outside the cluster.
+"""Write the guards of the site list, and stop or start units outside the cluster.
 
 The site list is the file on both nodes that says which units and directories move with the mail.
 A unit's guard is the systemd drop-in that lets it start only where the cluster runs it.
@@ -16,7 +16,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node, NodeUnreachable
 from mailha.services import contents, guards
-from mailha.services.contents import JOBS, MTA, Contents
+from mailha.services.contents import Contents
 from mailha.site import unit_guards
 from mailha.site.model import Pair
 from mailha.steps.state import PAUSED, STOPPED, Uncommitted
@@ -104,17 +104,6 @@ def start(node: Node, names: Sequence[str]) -> list[str]:
         return []
     active = running(node, names)
     return [name for name in names if name not in active]
-
-
-class DistributeContents(Uncommitted):
-    """Write the site list for the rehearsal to both nodes, with the latest listeners."""
-
-    title = "give both nodes the list of what moves with the mail"
-
-    def apply(self) -> None:
-        """Write the list."""
-        for node in self.pair.nodes:
-            node.write(contents.FILE, self.site.contents.to_json())
 
 
 class GuardStandby(Step):
@@ -207,19 +196,3 @@ def resume(node: Node) -> None:
         start(node, names.split())
         node.attempt(["systemctl", "stop", f"{RESUME_UNIT}.timer"])  # a reboot has removed it
         node.remove(PAUSED)
-
-
-class StopSingleServer(Uncommitted):
-    """Stop the site on the original node. Clients are locked out from here on."""
-
-    title = "stop the site; clients are locked out from now on"
-
-    def apply(self) -> None:
-        """Stop the job schedulers first, then the MTA, then the mail server and the rest."""
-        listed = self.site.contents
-        active = running(self.node, listed.guarded)
-        write_guards(self.node, listed)
-        mta = self.site.mta.name if self.site.mta else listed.resource(MTA)
-        for resource in (listed.resource(JOBS), mta, self.site.server[-1].name):
-            stop(self.node, [name for name in active if listed.guarded.get(name) == resource])
-        stop(self.node, listed.guarded)

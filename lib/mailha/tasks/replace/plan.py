@@ -31,13 +31,14 @@ from mailha.site.replacement import Replacement, unfinished_replacement
 from mailha.status.gather import View
 from mailha.steps import (
     cluster,
-    configuration,
+    config_sync,
     corosync,
     disk,
     drbd,
     fencing,
     fencing_changes,
-    postfix,
+    local_mail,
+    queue_mounts,
     watch_timer,
 )
 from mailha.steps.roles import QUERY_TIMEOUT, SetService
@@ -378,9 +379,9 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
         CopySite(pair, systemd_units),
     ]
     if programs.POSTFIX in site_programs:
-        result.append(postfix.CopyQueueMounts(pair))
-    if configuration.RelayLocalMail(here, pair, site_programs).done():
-        result.append(configuration.RelayLocalMail(new, pair, site_programs))
+        result.append(queue_mounts.CopyQueueMounts(pair))
+    if local_mail.RelayLocalMail(here, pair, site_programs).done():
+        result.append(local_mail.RelayLocalMail(new, pair, site_programs))
     if planned.fencing:
         result.append(
             cluster.ChangeResources(
@@ -410,7 +411,7 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
         corosync.DelayBoot(new),
         WaitForNode(machine, name),
         cluster.GuardProducts(new, list(in_cluster(running))),
-        configuration.PairNodes(here, new),
+        config_sync.PairNodes(here, new),
         RequireConfiguration(pair),
         PutInService(machine, name, in_service=True),
     ]

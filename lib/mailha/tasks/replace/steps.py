@@ -19,7 +19,16 @@ from mailha.pair.waiting import wait_until
 from mailha.site import devices
 from mailha.site.model import Pair
 from mailha.site.replacement import RECORD
-from mailha.steps import configuration, corosync, disk, drbd, fencing_changes, homes, units
+from mailha.steps import (
+    config_sync,
+    configuration,
+    corosync,
+    disk,
+    drbd,
+    fencing_changes,
+    homes,
+    units,
+)
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.sync import peers
@@ -283,7 +292,7 @@ class WaitForNode(ClusterStep):
             )
 
 
-class RequireConfiguration(configuration.PushConfiguration):
+class RequireConfiguration(config_sync.PushConfiguration):
     """Compare the nodes with config-sync. The new node must not be used until they match."""
 
     def apply(self) -> None:

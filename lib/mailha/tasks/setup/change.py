@@ -22,7 +22,7 @@ from mailha.pair.paths import DIRECTORY
 from mailha.site import devices
 from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
 from mailha.site.model import Pair, Site
-from mailha.steps import cluster, configuration, corosync, fencing_changes
+from mailha.steps import cluster, config_sync, corosync, fencing_changes
 from mailha.steps.fencing_changes import CERTIFICATE, NEW_PASSWORD_SUFFIX
 from mailha.steps.step import Step
 from mailha.steps.watchdog import VerifyWatchdog
@@ -260,7 +260,7 @@ def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
     # Let config-sync copy the active node's files before the standby's are changed. In the other
     # order, it would treat the change on the standby as a conflict.
     if site.sync:
-        result.append(configuration.PushConfiguration(pair))
+        result.append(config_sync.PushConfiguration(pair))
     result.append(standby)
     if change.address:
         result.append(addresses.SetAddress(pair, site.address, ip))

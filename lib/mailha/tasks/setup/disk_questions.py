@@ -8,11 +8,13 @@ from typing import Mapping, Sequence
 from mailha.common import errors
 from mailha.console.questions import YES, FatalError, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
+from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import Node
 from mailha.products.product import Volume
 from mailha.site import source_mounts
-from mailha.steps import data, disk, drbd, proofs
+from mailha.steps import disk, drbd, proofs
 from mailha.steps.corosync import CommonNetwork
+from mailha.tasks.setup.steps import data
 
 MIRRORED = "drbd"
 """The answer for machines without a shared disk."""
@@ -148,7 +150,7 @@ class DiskQuestions:
             return
         if scan_seconds and self._questions.is_unattended:
             # Nobody is waiting at a terminal, so there is time for a longer scan.
-            scan_seconds = data.COPY_TIMEOUT
+            scan_seconds = COPY_TIMEOUT
         for host in self._hosts if self.mirrored else [self._original]:
             for name in self._devices(host):
                 if not disk.exists(host, name):

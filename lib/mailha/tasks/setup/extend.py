@@ -16,11 +16,11 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.site import render, survey
 from mailha.site.patch import Patch
-from mailha.steps import cluster, configuration, corosync, postfix, units
+from mailha.steps import cluster, config_sync, corosync, local_mail, units
 from mailha.steps.standby import standby_steps
 from mailha.steps.step import Step
 from mailha.tasks.extension import Extension
-from mailha.tasks.setup.steps import adoption
+from mailha.tasks.setup.steps import adoption, postfix
 from mailha.tasks.setup.steps.adoption import Adoption
 
 
@@ -71,9 +71,9 @@ def steps(extension: Extension) -> list[Step]:
             cluster.ApplyPatch(active, "add the MariaDB resource", database_patch),
             cluster.GuardProducts(pair.standby, [MARIADB.resource]),
         ]
-    result += [configuration.RelayLocalMail(node, pair, new_programs) for node in pair.nodes]
-    result += [configuration.SetRelayOrigin(node, active) for node in pair.nodes]
-    result += [adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair)]
+    result += [local_mail.RelayLocalMail(node, pair, new_programs) for node in pair.nodes]
+    result += [local_mail.SetRelayOrigin(node, active) for node in pair.nodes]
+    result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
     if extension.converts:
         result.append(adoption.SwitchoverTest(pair))
     return result

@@ -32,22 +32,29 @@ from mailha.services import contents
 from mailha.services.contents import PARTS
 from mailha.site.model import Pair, Site
 from mailha.steps import (
-    accepted_mail,
     cluster,
+    config_sync,
     configuration,
-    data,
     drbd,
-    postfix,
-    rehearsal,
+    local_mail,
+    queue_mounts,
     runner,
     units,
     watch_timer,
 )
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.runner import Reporter
-from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
+from mailha.steps.state import BEGUN, COMMITTED, MOVED, PLAN, STOPPED
 from mailha.steps.step import Step
-from mailha.tasks.setup.steps import ports
+from mailha.tasks.setup.steps import (
+    accepted_mail,
+    baseline,
+    data,
+    ports,
+    program_settings,
+    rehearsal,
+    transfer,
+)
 
 UNIT = "mailha-move.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
@@ -131,7 +138,7 @@ class MigrationPlan:
 
 def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
     """Return the steps of the migration."""
-    copy, results = data.CopyState(), rehearsal.RehearsalResults()
+    copy, results = transfer.CopyState(), baseline.RehearsalResults()
     return [
         *_steps_while_serving(pair, plan, copy, results),
         *_steps_until_commit(pair, plan, copy, results),
@@ -140,47 +147,47 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
 
 
 def _steps_while_serving(
-    pair: Pair, plan: MigrationPlan, copy: data.CopyState, results: rehearsal.RehearsalResults
+    pair: Pair, plan: MigrationPlan, copy: transfer.CopyState, results: baseline.RehearsalResults
 ) -> Iterator[Step]:
-    yield data.FirstCopy(pair, copy)
+    yield transfer.FirstCopy(pair, copy)
     if pair.site.mirror:
         yield drbd.WaitForMirror(pair.active, pair)
-    yield rehearsal.Baseline(pair, results, plan.own, plan.network)
+    yield baseline.Baseline(pair, results, plan.own, plan.network)
     yield ports.CompareFirewalls(pair, may_close=plan.close_ports)
     # The first copy of the configuration is slow, so it runs while clients are still served.
     yield configuration.CopyConfiguration(pair.standby, pair)
     if programs.POSTFIX in programs.rows_for_site(pair.site.contents):
-        yield postfix.CopyQueueMounts(pair)
-    yield configuration.Configure(pair.active, pair)
+        yield queue_mounts.CopyQueueMounts(pair)
+    yield program_settings.Configure(pair.active, pair)
 
 
 def _steps_until_commit(
-    pair: Pair, plan: MigrationPlan, copy: data.CopyState, results: rehearsal.RehearsalResults
+    pair: Pair, plan: MigrationPlan, copy: transfer.CopyState, results: baseline.RehearsalResults
 ) -> Iterator[Step]:
-    yield units.StopSingleServer(pair.active, pair)
-    yield data.LastCopy(pair, copy, rehearsal.queues(pair.site))
-    yield units.DistributeContents(pair.active, pair)
+    yield transfer.StopSingleServer(pair.active, pair)
+    yield transfer.LastCopy(pair, copy, rehearsal.queues(pair.site))
+    yield transfer.DistributeContents(pair.active, pair)
     yield configuration.CopyConfiguration(pair.standby, pair)
     yield units.StartOnBoth(pair.standby, pair)
     for node in pair.nodes:
         yield rehearsal.Rehearse(node, pair, results, copy)
     yield accepted_mail.SaveAcceptedMail(pair)
-    yield data.DiscardRehearsal(pair, copy)
-    yield data.Commit(pair, plan.mark)
+    yield transfer.DiscardRehearsal(pair, copy)
+    yield transfer.Commit(pair, plan.mark)
 
 
 def _steps_after_commit(pair: Pair) -> Iterator[Step]:
     listed = pair.site.contents
     # Until the site has started, no step needs the standby. Its failure cannot keep the mail down.
-    yield data.SetAside(pair)
+    yield transfer.SetAside(pair)
     yield cluster.LoadSite(pair)
     yield cluster.WaitForSite(pair)
-    yield configuration.KeepReplaced(pair.active)
+    yield program_settings.KeepReplaced(pair.active)
     for node in pair.nodes:
-        yield configuration.RelayLocalMail(node, pair, programs.rows_for_site(listed))
+        yield local_mail.RelayLocalMail(node, pair, programs.rows_for_site(listed))
     products = set(listed.guarded.values()) - {listed.resource(part) for part in PARTS}
     yield cluster.GuardProducts(pair.standby, sorted(products))
-    yield configuration.PushConfiguration(pair)
+    yield config_sync.PushConfiguration(pair)
     yield from watch_timer.timer_steps(pair)
 
 
@@ -334,7 +341,7 @@ def _protect_copy(pair: Pair) -> None:
     for node in pair.nodes:
         if node.exists(contents.REHEARSAL):
             for volume in pair.site.volumes:
-                node.write(f"{volume.place}/{data.MOVED}", "rehearsal\n")
+                node.write(f"{volume.place}/{MOVED}", "rehearsal\n")
             accepted_mail.forget(pair.active)
 
 
@@ -361,7 +368,7 @@ def roll_back(machine: Machine, say: Reporter) -> None:
         # Stop the services that are still running, because they may have read the configuration
         # that is now being restored.
         units.stop(active, site.contents.guarded)
-        configuration.restore(active)
+        program_settings.restore(active)
         units.remove_guards(active, site.contents.guarded)
         for name in units.start(active, active.run(["cat", STOPPED]).split()):
             say(f"  warning: {name} failed to start; see 'journalctl -u {shlex.quote(name)}'")

@@ -16,7 +16,7 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
-from mailha.steps import corosync, data, progress, runner, watch_timer
+from mailha.steps import corosync, progress, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing
 from mailha.steps.standby import standby_changes, standby_steps
@@ -38,7 +38,7 @@ from mailha.tasks.setup.change_questions import ChangeQuestions
 from mailha.tasks.setup.consent import Consent
 from mailha.tasks.setup.other_node import read_pair
 from mailha.tasks.setup.site_questions import SiteQuestions
-from mailha.tasks.setup.steps import node_timeout
+from mailha.tasks.setup.steps import data, node_timeout
 from mailha.tasks.setup.steps.sbd import require_armed
 from mailha.tasks.setup.watchdog_questions import WatchdogQuestions
 

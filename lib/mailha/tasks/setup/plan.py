@@ -12,7 +12,7 @@ from mailha.pair.node import Node
 from mailha.prove import proof, reading, verdict
 from mailha.site import render, survey
 from mailha.site.model import Pair, Site
-from mailha.steps import cluster, configuration, corosync, fencing, volumes
+from mailha.steps import cluster, config_sync, corosync, fencing, volumes
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.step import Step
 
@@ -55,7 +55,7 @@ def disk_steps(
     """
     site, server = pair.site, survey.product(pair.site.contents.server)
     steps: list[Step] = [corosync.DelayBoot(node) for node in nodes]
-    steps.append(configuration.PairNodes(*nodes))
+    steps.append(config_sync.PairNodes(*nodes))
     if site.mirror:
         steps += [volumes.CreateMirror(node, pair, drbd_definition) for node in nodes]
         steps.append(volumes.StartMirror(pair))

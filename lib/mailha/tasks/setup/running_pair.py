@@ -19,11 +19,11 @@ from mailha.pair.cluster import Cluster
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.site.model import Pair, Site
 from mailha.steps import configuration, runner
-from mailha.steps.postfix import AddPostfix
 from mailha.steps.standby import standby_changes
 from mailha.tasks import preflight
 from mailha.tasks.extension import moves_whole_site, plan_extension
 from mailha.tasks.setup import extend, inventory_screen
+from mailha.tasks.setup.steps.postfix import AddPostfix
 
 CONVERT, POSTFIX = "convert", "postfix"
 """The names of two yes/no answers.

@@ -26,8 +26,8 @@ from mailha.pair.node import CommandFailed, Node, local
 from mailha.pair.paths import DIRECTORY, KEY
 from mailha.products.catalog import mail_servers
 from mailha.site import model
-from mailha.steps.configuration import SetRelayOrigin
 from mailha.steps.interruptions import SIGNALS
+from mailha.steps.local_mail import SetRelayOrigin
 from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
 from mailha.sync import peers

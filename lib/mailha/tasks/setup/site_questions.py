@@ -21,17 +21,7 @@ from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.places import is_within
 from mailha.site.survey import SiteSurvey
-from mailha.steps import (
-    cluster,
-    configuration,
-    corosync,
-    drbd,
-    host_names,
-    postfix,
-    progress,
-    rehearsal,
-    units,
-)
+from mailha.steps import cluster, configuration, corosync, drbd, host_names, progress, units
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks import preflight
@@ -45,7 +35,7 @@ from mailha.tasks.setup import (
 )
 from mailha.tasks.setup.disk_questions import DiskQuestions
 from mailha.tasks.setup.fencing_questions import FencingQuestions
-from mailha.tasks.setup.steps import node_timeout
+from mailha.tasks.setup.steps import node_timeout, postfix, rehearsal
 from mailha.tasks.setup.watchdog import with_watchdog
 from mailha.tasks.setup.watchdog_questions import WatchdogQuestions
 

@@ -15,6 +15,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
+from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed, Node
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.programs import Program
@@ -24,18 +25,9 @@ from mailha.site import messages, originals, render
 from mailha.site.model import Pair
 from mailha.site.places import is_within
 from mailha.site.units import open_files, processes
-from mailha.steps import (
-    cluster,
-    configuration,
-    data,
-    holders,
-    proofs,
-    rehearsal,
-    transitions,
-    units,
-)
+from mailha.steps import cluster, configuration, proofs, transitions, units
 from mailha.steps.step import Step
-from mailha.tasks.setup.steps import holding
+from mailha.tasks.setup.steps import data, holders, holding, program_settings, rehearsal
 
 COPY_LATE_FILES = r"""find "$1" -mindepth 1 -type f -newerct "@$3" -printf '%P\0' |
 rsync -aAX --numeric-ids --update --from0 --files-from=- "$1/" "$2/"
@@ -128,9 +120,9 @@ class ConfigurePrograms(Step):
 
     def apply(self) -> str:
         """Back up the files, change them, and copy them to the standby."""
-        configuration.back_up(self.node, self._rows)
+        program_settings.back_up(self.node, self._rows)
         remarks = [
-            configuration.configure(self._pair, self._rows),
+            program_settings.configure(self._pair, self._rows),
             configuration.copy(self._pair, self._pair.site.contents),
         ]
         return "\n".join(remark for remark in remarks if remark)
@@ -233,11 +225,11 @@ class MountDirectories(Step):
                 # A program that keeps no file open was not stopped, and may have written to the
                 # original since the final copy. Copy those files, too.
                 original, since = directory + BACKUP_SUFFIX, str(final_copy_time - 1)
-                node.script(COPY_LATE_FILES, original, directory, since, timeout=data.COPY_TIMEOUT)
+                node.script(COPY_LATE_FILES, original, directory, since, timeout=COPY_TIMEOUT)
         adoption.pair.standby.call(
             originals.set_aside,
             kept=site.contents.machine,
-            timeout=data.COPY_TIMEOUT,
+            timeout=COPY_TIMEOUT,
             directories=[directory for directory in adoption.sources if directory != "/home"],
         )
 
@@ -255,7 +247,7 @@ class MountDirectories(Step):
                 originals.set_aside,
                 directories=list(adoption.sources),
                 kept=listed.machine,
-                timeout=data.COPY_TIMEOUT,
+                timeout=COPY_TIMEOUT,
             )
         finally:
             self._mount()

@@ -21,12 +21,13 @@ from mailha.common import errors
 from mailha.node import editor
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
+from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY
 from mailha.site import messages
 from mailha.site.model import Pair
-from mailha.steps import data
 from mailha.steps.state import Uncommitted
+from mailha.tasks.setup.steps import data
 
 RECORD = f"{DIRECTORY}/rehearsed.json"
 """The arguments of save(). The file exists from the start of a rehearsal until the search."""
@@ -68,7 +69,7 @@ class SaveAcceptedMail(Uncommitted):
         """Save the messages on the original node, and say where they are."""
         with data.mounted(self.pair):
             arguments = json.loads(self.node.run(["cat", RECORD]))
-            places = self.node.call(save, timeout=data.COPY_TIMEOUT, **arguments)
+            places = self.node.call(save, timeout=COPY_TIMEOUT, **arguments)
         forget(self.node)
         if not places:
             return None
@@ -112,7 +113,7 @@ def save(
                 machine.files.write_atomic(f"{target}/{name[:50]}", text, 0o600)
                 places.add(directory)
     if places:
-        machine.children.run(["sync", "-f", machine.root + SAVED], timeout=data.COPY_TIMEOUT)
+        machine.children.run(["sync", "-f", machine.root + SAVED], timeout=COPY_TIMEOUT)
     return sorted(places)
 
 

@@ -15,28 +15,20 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.copying import FILES_VANISHED
+from mailha.pair.copying import COPY_TIMEOUT, FILES_VANISHED
 from mailha.pair.node import CommandFailed, Node, shell
-from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.product import Volume
 from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
-from mailha.site import originals, source_mounts
+from mailha.site import source_mounts
 from mailha.site.model import Pair, Site
-from mailha.steps import corosync, drbd, holders, homes, proofs
-from mailha.steps.state import COMMITTED, Uncommitted
-from mailha.steps.step import Step
+from mailha.steps import drbd, proofs
+from mailha.steps.state import MOVED
 
 UNKNOWN_SIZE = 1 << 40
 """The size that stands for "counting takes too long"."""
 
-COPY_TIMEOUT = 7 * 24 * 3600.0
-"""Timeout for copying the mail, in seconds. It is practically unlimited."""
-
 MMAP_WRITE_DELAY = 60
 """Seconds for which a program may write through a memory map without changing the file's times."""
-
-MOVED = ".mailha-moved"
-"""The file that marks the mail on a disk as the valid copy. It contains the setup id."""
 
 RSYNC = ("rsync", "-aHAXS", "--numeric-ids")
 
@@ -49,15 +41,6 @@ find "$from" "$@" -printf '%P\\0' |
 FIRST_LINE = '"$@" 2>&1 | head -n 1'
 """Runs a command only until it has printed a line."""
 
-EMPTY_QUEUES = """disk=$(realpath "$1"); shift
-for pattern; do
-    for queue in "$disk"$pattern; do
-        # A symbolic link in the copy may lead to the original queue.
-        case $(realpath -eq "$queue") in "$disk"/*) find "$queue" -type f -delete ;; esac
-    done
-done"""
-"""Deletes the files in those directories of a disk that match the patterns."""
-
 
 def size(node: Node, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
     """Return the size of these directories in MiB, or UNKNOWN_SIZE.
@@ -66,8 +49,8 @@ def size(node: Node, directories: Sequence[str], kept: Sequence[str] = ()) -> in
     """
     if not directories:
         return 0
-    excludes = [f"--exclude={path}" for path in kept if path.startswith("/")]
-    du = ["du", "--total", "--summarize", "--block-size=1M", *excludes, "--", *directories]
+    options = [f"--exclude={path}" for path in kept if path.startswith("/")]
+    du = ["du", "--total", "--summarize", "--block-size=1M", *options, "--", *directories]
     # du fails if a file vanishes, but still prints the total.
     total = re.search(r"(?m)^(\d+)\ttotal$", node.attempt(["timeout", "20", *du]).stdout)
     return int(total[1]) if total else UNKNOWN_SIZE
@@ -162,7 +145,7 @@ def copy(
 def _copy_differences(
     node: Node, directory: str, source: str, kept: Sequence[str], *, is_urgent: bool
 ) -> None:
-    command = [*RSYNC, *_excludes(directory, kept), "--delete", f"{directory}/", f"{source}/"]
+    command = [*RSYNC, *excludes(directory, kept), "--delete", f"{directory}/", f"{source}/"]
     if not is_urgent:
         command = ["ionice", "-c", "3", *command]
     try:
@@ -177,7 +160,7 @@ def _copy_recent_files(
     expression = []
     for path in kept:
         if path.startswith(f"{directory}/"):
-            expression += ["-path", _escape_pattern(path), "-prune", "-o"]
+            expression += ["-path", escape_pattern(path), "-prune", "-o"]
     expression += ["-type", "f", "-newerct", f"@{since - MMAP_WRITE_DELAY}"]
     _run_rsync(node, shell(COPY_SELECTED, directory, source, *expression))
 
@@ -190,16 +173,16 @@ def _run_rsync(node: Node, command: Sequence[str]) -> None:
         raise CommandFailed(f"on {node.name}: {cause or 'rsync failed'}")
 
 
-def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
+def excludes(directory: str, kept: Sequence[str]) -> list[str]:
     """Return the rsync options that exclude the paths that stay on the machine."""
     return [
-        f"--exclude={_escape_pattern(path[len(directory) :])}/**"
+        f"--exclude={escape_pattern(path[len(directory) :])}/**"
         for path in kept
         if path.startswith(f"{directory}/")
     ]
 
 
-def _escape_pattern(path: str) -> str:
+def escape_pattern(path: str) -> str:
     """Return an rsync or find pattern that matches only this path."""
     return re.sub(r"([*?\[\\])", r"\\\1", path)
 
@@ -284,7 +267,7 @@ def reserve(node: Node, sources: Mapping[str, str], kept: Sequence[str]) -> None
 
     Raises errors.Failed if one exists, and has files that the copy would destroy.
     """
-    _require_no_alias(node, list(sources), kept)
+    require_no_alias(node, list(sources), kept)
     for directory, source in sources.items():
         node.run(["mkdir", "-p", source])
         subject = proofs.directory(node, source)
@@ -298,7 +281,8 @@ def reserve(node: Node, sources: Mapping[str, str], kept: Sequence[str]) -> None
         proofs.record(node, subject)
 
 
-def _require_no_alias(node: Node, directories: Sequence[str], kept: Sequence[str]) -> None:
+def require_no_alias(node: Node, directories: Sequence[str], kept: Sequence[str]) -> None:
+    """Raise errors.Failed if a bind mount would become two separate copies."""
     source_mounts.require_no_alias(
         node.call(source_mounts.aliases, directories=directories, kept=kept)
     )
@@ -328,200 +312,3 @@ def _is_mounted(node: Node, volume: Volume) -> bool:
         return False
     device = node.attempt(["mountpoint", "-x", volume.device])  # fails if the device is missing
     return device.stdout.strip() == node.run(["mountpoint", "-d", volume.place])
-
-
-class CopyState:
-    """The state of the copy, shared by the steps of one move.
-
-    start_time: when the first copy began.
-    rehearsals: the start and end time of each rehearsal, by the clock of the node that ran it.
-    """
-
-    def __init__(self) -> None:
-        self.start_time = 0
-        self.rehearsals: list[tuple[int, int]] = []
-
-
-class CopyStep(Uncommitted):
-    """A step that works on the copy."""
-
-    def __init__(self, pair: Pair, state: CopyState) -> None:
-        super().__init__(pair.active, pair)
-        self.copy = state
-        self.meter = CopyMeter(self.node)
-
-    def progress(self) -> str:
-        """Return how far the copy is."""
-        return self.meter.describe()
-
-
-class FirstCopy(CopyStep):
-    """Copy the data while the site is running."""
-
-    title = "copy the data to the mail disk while the site is running"
-
-    def apply(self) -> None:
-        """Copy all directories. The files from an earlier attempt are reused."""
-        require_no_undone_pair(self.pair.nodes)
-        _require_no_alias(self.node, list(self.site.contents.mounts), self.site.contents.machine)
-        self.copy.start_time = clock(self.node)
-        with mounted(self.pair):
-            for volume in self.site.volumes:
-                _remove_stale(self.node, volume, self.site.contents.machine)
-            listed = self.site.contents
-            self.meter.expect(
-                size(self.node, list(listed.mounts), listed.machine),
-                [volume.place for volume in self.site.volumes],
-            )
-            copy(self.node, listed.mounts, listed.machine, meter=self.meter)
-
-
-class LastCopy(CopyStep):
-    """Copy the changes since the first copy, and empty the mail queues in the copy.
-
-    queues: patterns of the queue directories. A rehearsal must not deliver the queued messages, or
-        they would be delivered twice.
-    """
-
-    title = "copy what has changed in the meantime"
-
-    def __init__(self, pair: Pair, state: CopyState, queues: Sequence[str]) -> None:
-        super().__init__(pair, state)
-        self._queues = queues
-
-    def apply(self) -> None:
-        """Copy all directories again."""
-        _require_no_writer(self.pair)
-        with mounted(self.pair):
-            copy(
-                self.node,
-                self.site.contents.mounts,
-                self.site.contents.machine,
-                since=self.copy.start_time,
-                meter=self.meter,
-            )
-            for volume in self.site.volumes:
-                _remove_extra_files(self.node, volume)
-                self.node.script(EMPTY_QUEUES, volume.place, *self._queues, timeout=COPY_TIMEOUT)
-
-
-def _require_no_writer(pair: Pair) -> str | None:
-    listed = pair.site.contents
-    return holders.require_none(pair.active, list(listed.mounts), listed.machine)
-
-
-class DiscardRehearsal(CopyStep):
-    """Make the copy identical to the stopped original again."""
-
-    title = "discard what the rehearsal wrote"
-
-    def apply(self) -> None:
-        """Delete each file that a rehearsal has changed, and copy what is missing."""
-        listed = self.site.contents
-        with mounted(self.pair):
-            for volume in self.site.volumes:
-                _remove_extra_files(self.node, volume)
-                _remove_changed_files(self.node, volume, self.copy.rehearsals)
-            copy(
-                self.node,
-                listed.mounts,
-                listed.machine,
-                since=self.copy.rehearsals[0][0],
-                meter=self.meter,
-            )
-
-
-def _remove_changed_files(node: Node, volume: Volume, periods: Sequence[tuple[int, int]]) -> None:
-    """Remove the files from a disk that were changed in one of these periods."""
-    changed = ["-false"]
-    for begin, end in periods:
-        changed += ["-o", "-newerct", f"@{begin - 1}", "!", "-newerct", f"@{end + 1}"]
-    command = ["find", volume.place, "-type", "f", "(", *changed, ")", "-delete"]
-    node.run(command, timeout=COPY_TIMEOUT)
-
-
-def _remove_extra_files(node: Node, volume: Volume) -> None:
-    """Remove everything from a disk, even the agents' state files, but the copied directories."""
-    spared = {"/lost+found", *volume.directories}
-    parents: set[str] = set()
-    for path in spared:
-        parents.update(path[: slash.start()] for slash in re.finditer("/", path))
-    for parent in sorted(parents):
-        if not node.succeeds(["test", "-d", volume.place + parent]):
-            continue
-        find = ["find", volume.place + parent, "-mindepth", "1", "-maxdepth", "1"]
-        for path in sorted(spared | parents):
-            directory, _, name = path.rpartition("/")
-            if name and directory == parent:
-                find += ["!", "-name", _escape_pattern(name)]
-        node.run([*find, "-exec", "rm", "-rf", "{}", "+"], timeout=COPY_TIMEOUT)
-
-
-def _remove_stale(node: Node, volume: Volume, kept: Sequence[str]) -> None:
-    """Remove obsolete files from an earlier copy, because they may fill the disk."""
-    _remove_extra_files(node, volume)
-    only_delete = ["-r", "--existing", "--ignore-existing", "--delete", "--delete-excluded"]
-    for directory in volume.directories:
-        source = volume.place + directory
-        if node.succeeds(["test", "-d", source]):
-            rsync = ["rsync", *only_delete, *_excludes(directory, kept)]
-            # The copy that follows reports any error.
-            node.attempt([*rsync, f"{directory}/", f"{source}/"], timeout=COPY_TIMEOUT)
-
-
-class Commit(Uncommitted):
-    """Pass the point of no return.
-
-    mark: the id that distinguishes this setup from earlier ones.
-    """
-
-    title = "commit: from now on the mail disk holds the valid data"
-
-    def __init__(self, pair: Pair, mark: str) -> None:
-        super().__init__(pair.active, pair)
-        self._mark = mark
-
-    def apply(self) -> str | None:
-        """Mark the disks as valid, release them for Pacemaker, and write the file COMMITTED."""
-        note = _require_no_writer(self.pair)
-        with mounted(self.pair):
-            homes.add_standby_homes(self.pair)
-            for volume in self.site.volumes:
-                self.node.write(f"{volume.place}/{MOVED}", f"{self._mark}\n")
-        if self.site.mirror:
-            drbd.stop(self.pair.nodes, self.node)
-        self.node.write(COMMITTED, "")
-        return note
-
-
-class SetAside(Step):
-    """Set the original directories aside before the cluster mounts their copies."""
-
-    title = f"rename the original directories to *{BACKUP_SUFFIX}"
-
-    def __init__(self, pair: Pair) -> None:
-        super().__init__(pair.active)
-        self._listed = pair.site.contents
-
-    def done(self) -> bool:
-        """Return True if the cluster manages the site, and so may have mounted the directories."""
-        # cibadmin is not used, because the cluster may not respond yet after a power cut.
-        stored = self.node.read(f"{corosync.CIB}/cib.xml") or ""
-        return f'id="{self._listed.resource("mounts")}"' in stored
-
-    def apply(self) -> str | None:
-        """Rename the directories, and report those that cannot be renamed."""
-        directories = list(self._listed.mounts)
-        proofs.forget_all(self.node)
-        self.node.call(
-            originals.set_aside,
-            directories=directories,
-            kept=self._listed.machine,
-            timeout=COPY_TIMEOUT,
-        )
-        notes = [
-            f"note: {directory} has a mount or a mounted subvolume, and keeps its name. Its old "
-            f"files stay under the mail disk, and are visible while {self.node.name} is the standby"
-            for directory in self.node.call(originals.with_mounts, directories=directories)
-        ]
-        return "\n".join(notes) or None

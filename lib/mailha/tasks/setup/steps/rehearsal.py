@@ -15,7 +15,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from dataclasses import dataclass, field
 from typing import Any, Mapping, Sequence
 
 from mailha.common import errors
@@ -28,9 +27,11 @@ from mailha.services.contents import JOBS, REHEARSAL, Contents
 from mailha.site import messages, observation, render, unit_failures
 from mailha.site.model import Pair, Site
 from mailha.site.units import ports_of
-from mailha.steps import accepted_mail, configuration, data, units, users
-from mailha.steps.data import CopyState
+from mailha.steps import units, users
 from mailha.steps.state import Uncommitted
+from mailha.tasks.setup.steps import accepted_mail, data
+from mailha.tasks.setup.steps.baseline import RehearsalResults
+from mailha.tasks.setup.steps.transfer import CopyState
 
 RUNTIME_UNITS = "/run/systemd/system"
 LOCKOUT_DROP_IN = "zz-mailha-lockout.conf"
@@ -50,30 +51,6 @@ LISTEN_TIMEOUT = 60.0
 
 REACH_TIMEOUT = 15.0
 """Seconds to wait for the other node to learn where the floating address is."""
-
-
-@dataclass
-class RehearsalResults:
-    """The results that the steps of one rehearsal share.
-
-    reached: the standard ports on which the standby can reach the single server.
-    allowed: the addresses that are not locked out.
-    recipients: addresses that the single server accepts; empty if no test message is to be sent.
-    single: the banners and certificates of the single server.
-    observed: the values to compare, by node.
-    counts: each user's message count at the end of the last rehearsal.
-    starts: when each rehearsal began.
-    tests: the periods in which only a test message has arrived.
-    """
-
-    reached: list[int] = field(default_factory=list)
-    allowed: list[str] = field(default_factory=list)
-    recipients: list[str] = field(default_factory=list)
-    single: dict[str, str] = field(default_factory=dict)
-    observed: dict[str, dict[str, Any]] = field(default_factory=dict)
-    counts: dict[str, int] = field(default_factory=dict)
-    starts: list[int] = field(default_factory=list)
-    tests: list[tuple[int, int]] = field(default_factory=list)
 
 
 def queues(site: Site) -> list[str]:
@@ -117,101 +94,6 @@ def lock_out(node: Node, listed: Contents, allowed: Sequence[str]) -> None:
         if files := [f"{path}/{LOCKOUT_DROP_IN}" for path in directories if path.endswith(suffix)]:
             node.run(["tee", *files], stdin=f"[{section}]\n{rules}")
     units.reload(node)
-
-
-class Baseline(Uncommitted):
-    """Record how the single server behaves, as the reference for the rehearsal.
-
-    address: the address of the original node.
-    network: that node's network mounts.
-    """
-
-    title = "probe the single server"
-
-    def __init__(
-        self, pair: Pair, findings: RehearsalResults, address: str, network: Sequence[str]
-    ) -> None:
-        super().__init__(pair.active, pair)
-        self._findings = findings
-        self._address = address
-        self._network = network
-
-    def apply(self) -> str | None:
-        """Read the listeners again, and find the hosts that the rehearsal may connect to."""
-        self._update_listeners()
-        self._probe()
-        servers = self.node.call(
-            configuration.remote_servers,
-            listed=self.site.contents.to_json(),
-            timeout=configuration.SCAN_TIMEOUT,
-        )
-        allowed = [self.site.ip, *configuration.fixed_addresses(self.pair)]
-        for node in self.pair.nodes:
-            allowed += _name_servers(node)
-        self._findings.allowed = allowed + servers
-        if servers or self._network:
-            self._findings.recipients = []
-        return "\n".join(self._remarks(servers)) or None
-
-    def _update_listeners(self) -> None:
-        # If the inventory was taken just after a boot, it may have missed a slow service's ports.
-        listening = self.node.call(observation.listeners)
-        updated = []
-        for unit in self.site.contents.units:
-            if unit.daemon and unit.name in listening:
-                unit = unit._replace(listens=listening[unit.name])
-            updated.append(unit)
-        self.site.contents = self.site.contents._replace(units=updated)
-
-    def _probe(self) -> None:
-        site, listed, findings = self.site, self.site.contents, self._findings
-        ports = sorted(observation.public_ports(listed).intersection(observation.STANDARD_PORTS))
-        findings.reached = self.pair.standby.call(
-            observation.reachable, address=self._address, ports=ports
-        )
-        findings.single = self.node.call(
-            observation.banners,
-            address=self._address,
-            ports=ports,
-            nodes=site.nodes,
-            timeout=4 * observation.REPLY_TIMEOUT,
-        )
-        findings.recipients = self.node.call(
-            delivery.recipients,
-            server=listed.server,
-            address=self._address,
-            directories=list(listed.mounts),
-            timeout=messages.COUNT_TIMEOUT,
-        )
-
-    def _remarks(self, servers: Sequence[str]) -> list[str]:
-        findings, remarks = self._findings, []
-        if servers or self._network:
-            remarks.append(
-                "No test message will be sent: it could leave traces on "
-                f"{errors.join_names([*servers, *self._network])}, which cannot be "
-                "discarded."
-            )
-        elif not findings.recipients:
-            remarks.append(
-                "No test message will be sent: port 25 accepts none of the users that were tried."
-            )
-        if not findings.single.get("the banner on port 25", "220").startswith("220"):
-            remarks.append(
-                "warning: port 25 sends no 220 banner, as with the PROXY protocol. Mail "
-                "from the standby's local programs will wait: on both nodes, give the "
-                f"relay in {programs.STANDBY_POSTFIX_FILE} or {programs.STANDBY_EXIM} "
-                "another port."
-            )
-        return remarks
-
-
-def _name_servers(node: Node) -> list[str]:
-    """Return the addresses of a node's name servers, except those that name an interface."""
-    addresses = []
-    for path in ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"):
-        addresses += re.findall(r"(?m)^[ \t]*nameserver[ \t]+(\S+)", node.read(path) or "")
-    return [address for address in addresses if "%" not in address]
 
 
 class LockoutBreached(errors.Failed):

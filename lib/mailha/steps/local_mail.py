@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Relay the mail of the standby's local programs through the floating address."""
+
+from __future__ import annotations
+
+from typing import Sequence
+
+from mailha.pair.node import NO_SUCH_PROGRAM, Node
+from mailha.products import programs
+from mailha.products.programs import Program
+from mailha.site.model import Pair
+from mailha.steps.step import Step
+
+
+class RelayLocalMail(Step):
+    """Relay mail from a node's local programs while the node is the standby."""
+
+    title = "relay mail from the node's local programs through the floating address"
+
+    def __init__(self, node: Node, pair: Pair, rows: Sequence[Program]) -> None:
+        super().__init__(node)
+        self._pair = pair
+        self._rows = [row for row in rows if row.standby]
+
+    def done(self) -> bool:
+        """Return True if the site has no MTA that can relay, or the relay's unit is enabled."""
+        if not self._rows:
+            return True
+        is_enabled = ["systemctl", "is-enabled", "--quiet"]
+        return any(self.node.succeeds([*is_enabled, unit]) for unit in programs.RELAY_UNITS)
+
+    def apply(self) -> None:
+        """Configure and enable the null client."""
+        for row in self._rows:
+            script = programs.STANDBY_VARIABLES + row.standby
+            self.node.script(script, self._pair.site.ip, _origin(self._pair.active))
+
+
+class SetRelayOrigin(Step):
+    """In a running pair, copy the active node's myorigin setting to the standby's Postfix.
+
+    Earlier releases did not set it on the standby, and the administrator may have changed it on the
+    active node since setup.
+    """
+
+    title = "send root's mail from the standby to the address that the active node uses"
+
+    def __init__(self, node: Node, active: Node) -> None:
+        super().__init__(node)
+        self._active = active
+
+    def done(self) -> bool:
+        """Return True if the node has no relay for local mail, or the relay has this myorigin."""
+        if not self.node.exists(programs.STANDBY_POSTFIX_FILE):
+            return True
+        result = self.node.attempt(["postconf", "-c", programs.STANDBY_POSTFIX, "-nh", "myorigin"])
+        return result.code == 0 and result.stdout.strip() == _origin(self._active)
+
+    def apply(self) -> None:
+        """Change the relay's settings. The relay runs only while its node is the standby."""
+        self.node.script(programs.CHANGE_RELAY_ORIGIN, _origin(self._active))
+
+
+def _origin(active: Node) -> str:
+    """Return the domain that Postfix on the active node appends to "root", or Postfix's default."""
+    # On a site with Exim, postconf is missing or has no main.cf.
+    origin = active.run(["postconf", "-xh", "myorigin"], accept=(0, 1, NO_SUCH_PROGRAM))
+    if origin.startswith("/"):  # Debian allows the name of a file
+        origin = (active.read(origin) or "").partition("\n")[0].strip()
+    return origin or "$myhostname"

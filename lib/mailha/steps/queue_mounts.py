@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The bind mounts into and out of Postfix's chroot."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import NamedTuple, Sequence
+
+from mailha.node import editor
+from mailha.node.files import failure
+from mailha.node.machine import Machine
+from mailha.pair.calls import remote
+from mailha.pair.node import CommandFailed, Node
+from mailha.products.postfix.agent import DEFAULT_QUEUE
+from mailha.site.model import Pair
+from mailha.steps import units
+from mailha.steps.step import Step
+
+FSTAB = "/etc/fstab"
+
+
+class QueueMount(NamedTuple):
+    """A bind mount into or out of the queue directory."""
+
+    source: str
+    target: str
+    options: str
+
+
+def _queue_mounts(node: Node) -> list[QueueMount]:
+    """Return the queue mounts in a node's /etc/fstab."""
+    found = []
+    for line in (node.read(FSTAB) or "").splitlines():
+        fields = line.split()
+        if len(fields) < 4 or fields[0].startswith("#"):
+            continue
+        source, target, _, options = fields[:4]
+        is_bind = not {"bind", "rbind"}.isdisjoint(options.split(","))
+        if is_bind and any(path.startswith(f"{DEFAULT_QUEUE}/") for path in (source, target)):
+            found.append(QueueMount(source, target, options))
+    return found
+
+
+def _is_mount_point(node: Node, path: str) -> bool:
+    return node.succeeds(["mountpoint", "-q", path])
+
+
+@remote("queue_mounts.require_no_link_of_user")
+def _require_no_link_of_user(machine: Machine, paths: Sequence[str]) -> None:
+    for path in paths:
+        try:
+            with (
+                contextlib.suppress(FileNotFoundError),
+                editor.locate(machine.root, path, links_of_root=True),
+            ):
+                pass
+        except OSError as error:
+            raise failure("mount", path, error) from None
+
+
+class CopyQueueMounts(Step):
+    """Give the standby the bind mounts into and out of Postfix's chroot.
+
+    config-sync does not copy /etc/fstab. Without these mounts Postfix starts on the standby, but
+    cannot reach saslauthd or a database.
+    """
+
+    title = "copy the bind mounts of Postfix's chroot from the other node"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.standby)
+        self._active = pair.active
+
+    def done(self) -> bool:
+        """Return True if the standby has each of these mounts in its /etc/fstab."""
+        return not self._missing()
+
+    def apply(self) -> str | None:
+        """Make each mount, and add it to /etc/fstab. Return a warning for those that fail."""
+        warnings = []
+        for source, target, options in self._missing():
+            try:
+                self._add(source, target, options)
+            except CommandFailed as error:
+                warnings.append(
+                    f"warning: {self._active.name} binds {source} to {target}, but "
+                    f"that fails {error.reason}; add this mount to /etc/fstab there"
+                )
+        return "\n".join(warnings) or None
+
+    def _missing(self) -> list[QueueMount]:
+        """Return the mounts that only the active node has."""
+        present = {mount.target for mount in _queue_mounts(self.node)}
+        missing = [mount for mount in _queue_mounts(self._active) if mount.target not in present]
+        return [mount for mount in missing if _is_mount_point(self._active, mount.target)]
+
+    def _add(self, source: str, target: str, options: str) -> None:
+        self.node.call(_require_no_link_of_user, paths=[source, target])
+        # A missing source must not stop the boot.
+        if "nofail" not in options.split(","):
+            options += ",nofail"
+        self.node.back_up(FSTAB)
+        self._create_paths(source, target)
+        if not _is_mount_point(self.node, target):
+            self.node.run(["mount", "-o", options, source, target])
+        self.node.edit(FSTAB, "append", f"{source} {target} none {options} 0 0")
+        units.reload(self.node)
+
+    def _create_paths(self, source: str, target: str) -> None:
+        """Create the target, and a missing source directory as the active node has it."""
+        if self._active.succeeds(["test", "-d", source]):
+            if not self.node.exists(source):
+                status = self._active.run(["stat", "-L", "-c", "%U:%G:%a", source])
+                user, group, mode = status.split(":")
+                self.node.run(["install", "-d", "-o", user, "-g", group, "-m", mode, source])
+            self.node.run(["mkdir", "-p", target])
+        else:
+            self.node.run(["stat", source])  # a missing file or socket cannot be replaced
+            if not self.node.exists(target):
+                self.node.run(["install", "-D", "-m", "644", "/dev/null", target])
