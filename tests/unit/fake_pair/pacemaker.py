@@ -120,7 +120,7 @@ class FakeCluster:
                 wanted[name, chosen] = resource
                 self.active = chosen
         for key in reversed(list(self.running)):
-            if key not in wanted:
+            if key not in wanted or wanted[key].parameters() != self.running[key][1].parameters():
                 self._notify("stop", key[1], self.running.pop(key)[1])
         for key, resource in wanted.items():
             if key in self.running or key in self.failures:
