@@ -8,6 +8,7 @@ import pytest
 from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.questions import Questions
+from mailha.site.disks import drbd_volume
 from mailha.steps import corosync, disk, drbd, volumes
 from mailha.steps.state import MOVED
 from mailha.tasks.setup import move
@@ -92,3 +93,5 @@ def test_drbd_finds_its_disk_on_a_machine_with_a_full_host_name(machines):
     alice.path(drbd.FILE).unlink()
     step.apply()
     assert step.done() and disk.signature(alice.node, "/dev/local") == "drbd"
+    assert drbd_volume(alice.node, "/dev/drbd0") == (0, drbd.NAME, "/dev/local")
+    assert drbd.status(alice.node) is None and not drbd.is_primary(alice.node)

@@ -106,10 +106,11 @@ class FakeCluster:
         usable = sorted(self.online - self.standby)
         chosen, wanted = self._choose(usable), {}
         clones = self.cib.xpath("//clone//primitive/@id")
+        banned = self.cib.xpath("//rsc_location[rule/date_expression]//resource_ref/@id")
         self.active = ""
         for resource in cib.all_resources(self.configuration()):
             name = resource.identifier
-            if resource.is_stopped:
+            if resource.is_stopped or name in banned:
                 continue
             if name in clones:
                 wanted.update({(name, node): resource for node in usable})

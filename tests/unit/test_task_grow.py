@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha grow` on the fake pair."""
+
+from __future__ import annotations
+
+import pytest
+from fake_pair import interrupted, serving_pair
+
+from mailha.products.product import Volume
+
+G = 1 << 30
+PLACE = "/var/lib/mailha-disk"
+
+
+def with_larger_san_disk(device):
+    volume = Volume(device, PLACE, ["/var/lib/redis", "/var/vmail"], "dovecot_disk")
+    pair = serving_pair(volumes=[volume])
+    pair.alice.disks[device].medium.size = 150 * G
+    return pair
+
+
+def with_larger_local_disks():
+    pair = serving_pair(mirror="mail")
+    pair.alice.disks["/dev/pv-data0"].medium.size = 200 * G
+    pair.bob.disks["/dev/pv-data0"].medium.size = 150 * G
+    return pair
+
+
+def sizes(pair, device):
+    """Return the sizes of the file system and of the device on each node, in GiB."""
+    on_alice, on_bob = pair.alice.disks[device], pair.bob.disks[device]
+    return on_alice.medium.file_system_size / G, on_alice.size / G, on_bob.size / G
+
+
+def grown(make, line, on="alice"):
+    """Yield the pair after each interruption. A task that had done its work is not repeated."""
+
+    def again(pair):
+        pair.run("status --probe" if "GrowFileSystem" in pair.applied else line, on=on)
+
+    return interrupted(make, line, on=on, again=again)
+
+
+@pytest.mark.parametrize("device", ["/dev/sdb", "/dev/mapper/san"])
+def test_shared_disk_grows_on_both_nodes(device):
+    for pair in grown(lambda: with_larger_san_disk(device), "grow --yes", on="bob"):
+        assert sizes(pair, device) == (150, 150, 150)
+        assert pair.cluster.active == "alice"
+
+
+def test_size_is_added_to_a_mirror_only_once():
+    for pair in grown(with_larger_local_disks, f"grow --yes {PLACE} +20G"):
+        assert sizes(pair, "/dev/drbd0") == (120, 120, 120)
+        assert sizes(pair, "/dev/drbd1") == (100, 100, 100)
+
+
+def test_file_system_waits_until_the_standbys_volume_has_grown():
+    pair = with_larger_local_disks()
+    pair.bob.children.answer(["lvextend"], code=5, stderr=b"Volume group is read-only")
+    code, _, err = pair.run("grow --yes")
+    assert code == 1 and "on bob: Volume group is read-only" in err
+    assert sizes(pair, "/dev/drbd0") == (100, 100, 100)
+
+
+def test_file_system_does_not_grow_after_a_failover():
+    pair = with_larger_san_disk("/dev/sdb")
+
+    def fail_over(kind, text):
+        if text == "before GrowFileSystem on alice":
+            pair.cluster.leave(pair.alice)
+
+    pair.at_moment = fail_over
+    code, _, err = pair.run("grow --yes")
+    assert code == 1 and f"{PLACE} is not mounted any more" in err
+    assert sizes(pair, "/dev/sdb") == (100, 150, 150)

@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha setup --undo` of a finished pair, on the fake pair."""
+
+from __future__ import annotations
+
+import pytest
+from fake_pair import disks, interrupted, serving_pair
+from fake_pair.machine import BOOT_TIME
+
+from mailha.pair.paths import KEY
+from mailha.services import guards
+from mailha.steps import corosync, units
+from mailha.tasks.setup import dissolve
+from mailha.tasks.setup.steps import single
+
+UNDO = "setup --undo --yes"
+
+
+def finished_pair(mirror=""):
+    pair = serving_pair(mirror=mirror)
+    for machine in (pair.alice, pair.bob):
+        for name in ("redis", "cron", "mailha-postfix", "mailha-exim"):
+            machine.add_unit(f"{name}.service")
+        machine.write(f"{corosync.CIB}/cib.xml", "<cib/>")
+        machine.children.answer(["postconf", "-h", "queue_directory"], stdout=b"/var/spool/postfix")
+    with pair.nodes() as (alice, _):  # the undo must add the guards that bob lacks
+        units.write_guards(alice, pair.site.contents)
+    return pair
+
+
+@pytest.mark.parametrize(
+    "mirror, device, on", [("", "/dev/mapper/san0", "alice"), ("mail", "/dev/data0/mailha", "bob")]
+)
+def test_active_node_serves_alone_even_after_a_reboot(mirror, device, on):
+    def again(pair):
+        if "FinishUndo" not in pair.applied:
+            assert pair.run(UNDO, on=on).code == 0, pair.result
+
+    # A task that is killed after its last step ends with 1, and leaves nothing to resume.
+    for pair in interrupted(lambda: finished_pair(mirror), UNDO, on=on, again=again, codes=(0, 1)):
+        alice, bob = pair.alice, pair.bob
+        assert pair.reach(pair.site.ip) is alice and alice.is_active("redis.service")
+        for machine in (alice, bob):
+            machine.reboot()
+            assert machine.files.names(single.BACKUP_DIRECTORY)[:2] == ["cib.xml", "corosync.conf"]
+            assert not machine.files.exists(KEY) and not machine.files.exists(dissolve.RECORD)
+            assert not machine.drbd.disk
+        pair.clock.sleep(BOOT_TIME)
+        assert not pair.cluster.online
+        assert pair.reach(pair.site.ip) is alice and alice.is_active("redis.service")
+        assert disks.mount_points(alice, device) == ["/var/lib/mailha-disk"]
+        assert alice.files.names(f"{guards.DIRECTORY}/redis.service.d") == [single.DROP_IN]
+        assert bob.files.exists(guards.path_of("redis.service"))
+
+
+def test_outdated_copy_never_becomes_the_only_one():
+    pair = finished_pair("mail")
+    pair.alice.drbd.disk = "Diskless"
+    code, _, err = pair.run(UNDO)
+    assert code == 1 and "on alice is Diskless, not UpToDate; nothing was changed" in err
+    assert pair.cluster.online == {"alice", "bob"}
+
+
+def test_broken_disk_of_the_standby_does_not_keep_the_mail_down():
+    pair = finished_pair("mail")
+    pair.bob.children.answer(["drbdadm", "--", "--force", "wipe-md"], code=20)
+    code, out, _ = pair.run(UNDO)
+    assert code == 0 and "never use this disk with DRBD again" in out
+    assert pair.alice.is_active("redis.service")
