@@ -17,9 +17,6 @@ run_unchanged(
     "dissolve.mounted_below",
     "single.write_drop_ins",
     "single.enable_units",
-    "ports.remove",
-    "units.lacks_guard",
-    "units.write_guards",
 )
 
 
