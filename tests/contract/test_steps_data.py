@@ -189,3 +189,19 @@ def test_keys_of_the_standby_are_copied_without_following_links(machines):
     assert {home.name: (home / ".ssh/authorized_keys").read_text()
             for home in alice.path(f"{MOUNT_POINT}/home").iterdir()} \
         == {odd: "key of bob", "anna": "key of alice"}
+
+
+def test_change_by_a_rehearsal_is_discarded_although_size_and_time_match(machines, monkeypatch):
+    alice, pair = machines.alice, formatted(machines, stays=["/var/vmail/local [1]"])
+    alice.write("/var/vmail/local [1]/dump")
+    copy = transfer.CopyState()
+    transfer.FirstCopy(pair, copy).apply()
+    transfer.LastCopy(pair, copy, []).apply()
+    with data.mounted(pair):
+        assert alice.sh(f"find {MOUNT_POINT} -type f") == MOUNT_POINT + MESSAGE
+        alice.sh('printf junk >"$2"; touch -r "$1" "$2"', MESSAGE, MOUNT_POINT + MESSAGE)
+    copy.rehearsals = [(copy.start_time, data.clock(alice.node)), (10, 20)]
+    monkeypatch.setattr(data, "MMAP_WRITE_DELAY", -3600)  # the original counts as old
+    transfer.DiscardRehearsal(pair, copy).apply()
+    with data.mounted(pair):
+        assert alice.read(MOUNT_POINT + MESSAGE) == "mail"
