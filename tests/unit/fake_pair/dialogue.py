@@ -113,3 +113,8 @@ def units_using(machine, directories, names):
 @program("date", "-u", "-d", "30 minutes")
 def in_half_an_hour(machine, command):
     return time.strftime("%FT%TZ", time.gmtime(machine.clock.wall() + 1800))
+
+
+@program("df", "--output=avail", "--block-size=1M")
+def free_space(machine, command):
+    return "Avail\n81920\n"

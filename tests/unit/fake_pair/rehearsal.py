@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from fake_pair.registry import failure, notify, program, remote, run_unchanged, script
+from fake_pair.registry import failure, notify, on, program, remote, run_unchanged, script
 
 from mailha.services import contents, records
 from mailha.site.messages import SUBJECT
@@ -48,6 +48,17 @@ def run_agent(machine, command):
         notify((action, agent), machine, resource)
         _switch_units(machine, action, name)
     return 0
+
+
+@on("start", contents.SERVICES_AGENT)
+def start_services(machine, resource):
+    machine.write(records.path_of(resource.identifier), "manager systemd\n")
+    _switch_units(machine, "start", resource.identifier)
+
+
+@on("stop", contents.SERVICES_AGENT)
+def stop_services(machine, resource):
+    _switch_units(machine, "stop", resource.identifier)
 
 
 def _switch_disk(machine, action, device, place):

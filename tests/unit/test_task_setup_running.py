@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha setup` changes, extends and converts a running fake pair."""
+
+from __future__ import annotations
+
+from fake_pair import interrupted, serving_pair
+from fake_pair.inventory import add_service
+
+from mailha.check.site import SiteFacts
+from mailha.pair.paths import BACKUP_SUFFIX, KEY
+from mailha.services import contents, guards
+from mailha.site import watch_settings
+from mailha.steps import corosync
+from mailha.sync.peers import AUTHORIZED_KEYS
+
+
+def set_up(make, answers, on="alice"):
+    """Yield the pair after each interrupted and repeated setup, which must leave no key behind."""
+
+    def with_answers():
+        pair = make()
+        pair.machines[on].write("/root/answers", answers, 0o600)
+        return pair
+
+    for pair in interrupted(with_answers, "setup --answers /root/answers", on=on):
+        for machine in (pair.alice, pair.bob):
+            assert machine.read(KEY) is None
+            assert "mailha-setup" not in machine.read(AUTHORIZED_KEYS)
+        yield pair
+
+
+def recipients(pair):
+    return pair.cluster.cib.xpath("//alert/recipient/@value")
+
+
+def without_relay():
+    pair = serving_pair()
+    for machine in (pair.alice, pair.bob):
+        machine.files.remove(watch_settings.FILE)
+    return pair
+
+
+def test_node_timeout_is_changed_on_both_nodes():
+    for pair in set_up(lambda: serving_pair(recipient=""), "node-timeout: 7"):
+        assert "token: 7000\n" in pair.alice.read(corosync.FILE)
+        assert pair.bob.read(corosync.FILE) == pair.alice.read(corosync.FILE)
+        assert pair.cluster.active == "alice"
+
+
+def test_new_recipient_gets_one_test_alert():
+    for pair in set_up(without_relay, "alert-to: new@example.net"):
+        assert recipients(pair) == pair.alice.alerts == ["new@example.net"]
+
+
+def test_relay_replaces_the_alert_of_pacemaker():
+    for pair in set_up(without_relay, "alert-to: new@example.net\nalert-relay: relay.example.net"):
+        assert not recipients(pair)
+        for machine in (pair.alice, pair.bob):
+            assert "relay.example.net" in machine.read(watch_settings.FILE)
+            assert set(machine.alerts) == {"new@example.net"}
+
+
+def with_new_services():
+    pair = serving_pair(recipient="")
+    add_service(pair.alice, "rspamd.service", "/var/lib/rspamd")
+    add_service(pair.alice, "unbound.service")
+    pair.bob.add_unit("unbound.service")
+    pair.alice.facts["site"] = SiteFacts(units=["rspamd.service", "unbound.service"])
+    return pair
+
+
+def of_an_earlier_release():
+    """Return a pair in which only the services with a resource of their own move."""
+    pair = with_new_services()
+    root = pair.cluster.cib
+    for element in root.xpath("(//primitive | //constraints/*)[@*[contains(., '_site_')]]"):
+        element.getparent().remove(element)
+    root.find(".//nvpair[@name='profile']").set("value", "dovecot")
+    pair.cluster.place()
+    for machine in (pair.alice, pair.bob):
+        machine.files.remove(contents.FILE)
+    return pair
+
+
+def assert_is_on_the_mail_disk(pair, directory, text):
+    listed = contents.read(pair.alice)
+    assert contents.read(pair.bob) == listed
+    # The fake cluster does not carry the files of a disk to the other node.
+    assert pair.alice.read(f"{listed.mounts[directory]}/data") == text
+    assert pair.alice.read(f"{directory}{BACKUP_SUFFIX}/data") == text
+
+
+def test_one_new_service_moves_with_the_mail_and_one_runs_on_both_nodes():
+    for pair in set_up(with_new_services, "service.unbound.service: both"):
+        assert_is_on_the_mail_disk(pair, "/var/lib/rspamd", "rspamd.service")
+        assert pair.alice.is_active("rspamd.service") and not pair.bob.is_active("rspamd.service")
+        for machine in (pair.alice, pair.bob):
+            assert machine.read(guards.path_of("rspamd.service"))
+            assert machine.is_active("unbound.service")
+            assert not machine.glob("/run/systemd/system/*/*hold*")
+
+
+def test_mail_server_runs_again_after_a_directory_with_messages_has_moved():
+    def with_messages():
+        pair = serving_pair(recipient="")
+        pair.alice.write("/srv/vmail/data", "a message")
+        return pair
+
+    for pair in set_up(with_messages, "move: /srv/vmail", on="bob"):
+        assert_is_on_the_mail_disk(pair, "/srv/vmail", "a message")
+        assert pair.cluster.places(pair.site.server[-1].name) == ["alice"]
+        assert not pair.cluster.cib.xpath("//nvpair[@name='target-role']")
+
+
+def test_earlier_pair_is_converted_and_tested_with_a_switchover():
+    pairs = list(set_up(of_an_earlier_release, "convert: yes"))
+    # The conversion counts as finished two steps before its switchover. A run that is killed in
+    # between leaves the site on alice, untested.
+    assert pairs[0].cluster.active == "bob"
+    assert [pair.cluster.active for pair in pairs].count("alice") <= 2
+    for pair in pairs:
+        assert_is_on_the_mail_disk(pair, "/var/lib/rspamd", "rspamd.service")
+        assert pair.cluster.cib.xpath("//nvpair[@name='profile']/@value") == ["site"]
+        for part in ("mounts", "services", "jobs"):
+            assert pair.cluster.places(f"dovecot_site_{part}") == [pair.cluster.active]
