@@ -7,7 +7,7 @@ import pytest
 from two_machines import ADDRESS
 
 from mailha.common import errors
-from mailha.pair import keys
+from mailha.pair import keys, node
 from mailha.products import programs
 from mailha.steps import config_sync, configuration, host_names, queue_mounts, users
 from mailha.sync.peers import AUTHORIZED_KEYS
