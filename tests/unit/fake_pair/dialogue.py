@@ -52,6 +52,11 @@ def load_answers(path):
     return questions.load(str(machine.path(path)))
 
 
+@remote("next_steps.realm")
+def no_sasl_realm(machine):
+    return ""
+
+
 @remote("lock.holder")
 def no_other_setup(machine):
     return None

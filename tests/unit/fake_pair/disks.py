@@ -161,6 +161,8 @@ def list_all(machine, command):
 
 @program("lsblk", "--inverse")
 @program("lsblk", "--nodeps")
+@program("lsblk", "--noheadings", "--list", "--inverse")
+@program("lsblk", "--noheadings", "--nodeps")
 def list_layers(machine, command):
     [path] = [word for word in command.arguments if word.startswith("/")]
     if path not in machine.disks:

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 from fake_pair.machine import BOOT_TIME
 from fake_pair.registry import on, program, remote, script
 
@@ -23,6 +25,11 @@ def add_bmc(machine):
 @on("serving pair")
 def store_password(machine, site):
     machine.write(devices.BMC_PASSWORD, "# The password for the fencing devices.\n", 0o700)
+
+
+@program("bmc-password")
+def print_password(machine, command):
+    return "".join(shlex.split(machine.read(devices.BMC_PASSWORD), comments=True)[-1:])
 
 
 @script(devices.RUN_AGENTS)

@@ -9,12 +9,14 @@ from types import SimpleNamespace
 
 import sample_sites
 from fake_pair import isolation
-from fake_pair.registry import on, remote, replaces
+from fake_pair.registry import on, remote, replaces, run_unchanged
 
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS
 from mailha.site import survey
 from mailha.site.inventory import Inventory, is_named
 from mailha.site.units import InventoryUnit
+
+run_unchanged("survey.count_files")
 
 
 @on("new")

@@ -7,7 +7,6 @@ import contextlib
 import io
 import json
 import os
-import shlex
 import shutil
 from unittest import mock
 
@@ -63,8 +62,6 @@ def sh(machine, command):
         text, arguments = machine.read(command.operands[0]) or "", command.operands[1:]
     for stand_in in registry.SCRIPTS.get(text.removeprefix('eval "$(cat)"\n'), ()):
         return stand_in(machine, Command(arguments, command.stdin, command.environment))
-    if not set(text) & set("\n;|&$><"):  # LEGACY
-        return machine.execute(*shlex.split(text), stdin=command.stdin)  # LEGACY
     return NotImplemented
 
 
