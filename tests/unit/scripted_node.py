@@ -28,7 +28,7 @@ class ScriptedNode(Node):
         return "\n".join(self.ran)
 
     def run(self, argv, *, stdin="", timeout=0, accept=(0,)):
-        script = argv if isinstance(argv, str) else " ".join(argv)
+        script = " ".join(argv)
         self.before_command()
         self.ran.append(f"{script}\n{stdin}")
         output = next((output for part, output in self.outputs.items() if part in script), "")

@@ -6,7 +6,6 @@ from __future__ import annotations
 import fnmatch
 import os
 import re
-import shlex
 from typing import Sequence
 
 from mailha.common import errors
@@ -36,19 +35,6 @@ def create_key(node: Node, path: str, comment: str) -> str:
         if not node.succeeds([*command, *preferred]):
             node.run([*command, *fallback])
     return node.run(["cat", f"{path}.pub"])
-
-
-def make_key(path: str, comment: str) -> str:
-    """Return a script that creates an SSH key of the first allowed type, unless it exists."""
-    return " || ".join(
-        [
-            f"[ -e {path} ]",
-            *(
-                f"ssh-keygen -q -t {' '.join(kind)} -N '' -C {comment} -f {path}"
-                for kind in KEY_TYPES
-            ),
-        ]
-    )
 
 
 def public_key(machine: Machine) -> str:
@@ -100,17 +86,6 @@ def authorize_peer(guest: Node, host: Node) -> None:
     reach.
     """
     host.run(["mailha", "setup", "--join", create_key(guest, KEY, COMMENT)])
-
-
-def revocation(comment: str, key: str = "") -> str:
-    """Return the `edit` command that removes root's keys with this comment, or one of them.
-
-    The whole line must match. An earlier release may have joined its key to the administrator's.
-    """
-    pattern = re.escape(key) or r"[\w-]+ [A-Za-z0-9+/=]+"
-    return shlex.join(
-        ["edit", AUTHORIZED_KEYS, "replace", rf'(expiry-time="\d+" )?{pattern} {comment}']
-    )
 
 
 def line_pattern(comment: str, key: str = "") -> str:

@@ -12,7 +12,7 @@ import logging
 import os
 import shlex
 import signal
-from typing import Any, Callable, Container, NamedTuple, Sequence, TypeVar
+from typing import Any, Callable, Container, NamedTuple, TypeVar, Union
 
 from mailha.common import errors
 from mailha.node import editing, login_text
@@ -49,6 +49,9 @@ HAS_PROGRAM = 'command -v "$1"'
 
 LOG = logging.getLogger("mailha")
 """Logs every command; --debug shows them."""
+
+Argv = Union[list[str], tuple[str, ...]]
+"""A program and its arguments. Sequence[str] would also admit shell text."""
 
 T = TypeVar("T")
 
@@ -92,32 +95,23 @@ class Node:
         self.name = name
         self.address = address
 
-    def attempt(
-        self, argv: Sequence[str], *, stdin: str = "", timeout: float = TIMEOUT
-    ) -> ProgramResult:
+    def attempt(self, argv: Argv, *, stdin: str = "", timeout: float = TIMEOUT) -> ProgramResult:
         """Run a program, and leave it to the caller to judge its exit code."""
-        if isinstance(argv, str):  # LEGACY
-            argv = ["sh", "-euc", argv]  # LEGACY
         LOG.debug("%s: %s", self.name, shlex.join(argv))
         execute = self._run_over_ssh if self.address else self._run_here
         try:
-            code, stdout, stderr = execute(argv, stdin.encode("utf-8", "surrogateescape"), timeout)
+            result = execute(argv, stdin.encode("utf-8", "surrogateescape"), timeout)
         except ChildFailed as error:
             raise NodeUnreachable(
                 f"{self.name} does not answer: {error.reason}", remedy=error.remedy
             ) from None
-        result = ProgramResult(
-            code, stdout.decode("utf-8", "surrogateescape"), stderr.decode("utf-8", "replace")
-        )
-        if code != 0:
-            LOG.debug("%s: exit code %s: %s", self.name, code, result.stderr.strip())
-        if self.address and code == ssh.SSH_FAILED:
-            raise NodeUnreachable(f"{self.name} does not answer: {_reason(argv, result)}")
+        if result.code != 0:
+            LOG.debug("%s: exit code %s: %s", self.name, result.code, result.stderr.strip())
         return result
 
     def run(
         self,
-        argv: Sequence[str],
+        argv: Argv,
         *,
         stdin: str = "",
         timeout: float = TIMEOUT,
@@ -132,7 +126,7 @@ class Node:
             raise CommandFailed(f"on {self.name}: {_reason(argv, result)}")
         return result.stdout.strip()
 
-    def succeeds(self, argv: Sequence[str], *, timeout: float = TIMEOUT) -> bool:
+    def succeeds(self, argv: Argv, *, timeout: float = TIMEOUT) -> bool:
         """Return True if a program exits with 0."""
         return self.attempt(argv, timeout=timeout).code == 0
 
@@ -205,15 +199,16 @@ class Node:
         if self.exists(path) and not self.exists(path + BACKUP_SUFFIX):
             self.run(["cp", "-a", "--", path, path + BACKUP_SUFFIX])
 
-    def _run_here(self, argv: Sequence[str], stdin: bytes, timeout: float) -> ChildResult:
+    def _run_here(self, argv: Argv, stdin: bytes, timeout: float) -> ProgramResult:
         try:
-            return self._machine.children.run(
+            code, stdout, stderr = self._machine.children.run(
                 argv, timeout=timeout, stdin=stdin, accept=range(-signal.NSIG, 256)
             )
         except ChildMissing as error:
-            return ChildResult(NO_SUCH_PROGRAM, b"", os.fsencode(error.reason))
+            return ProgramResult(NO_SUCH_PROGRAM, "", error.reason)
+        return _decode(code, stdout, stderr)
 
-    def _run_over_ssh(self, argv: Sequence[str], stdin: bytes, timeout: float) -> ChildResult:
+    def _run_over_ssh(self, argv: Argv, stdin: bytes, timeout: float) -> ProgramResult:
         """Run a program, and drop the login shell's text."""
         # The program gets the same environment on both nodes, whatever their profiles set.
         variables = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
@@ -225,31 +220,25 @@ class Node:
         if code != ssh.SSH_FAILED and login_text.BEGIN not in stdout:
             close_shared(self._machine, login)
             raise NodeUnreachable(str(login_text.no_reply(self.name, stdout + stderr)))
-        return ChildResult(code, login_text.unframe(stdout), login_text.unframe(stderr))
-
-    def query(self, script: str, *, timeout: float = TIMEOUT) -> str:
-        """Return the output of a shell script, or "" if it fails. Raises NodeUnreachable."""
-        try:
-            return self.run(script, timeout=timeout)
-        except CommandFailed:
-            return ""
-
-    def test(self, script: str, *, timeout: float = TIMEOUT) -> bool:
-        """Return True if a shell script succeeds. Raises NodeUnreachable."""
-        try:
-            self.run(script, timeout=timeout)
-        except CommandFailed:
-            return False
-        return True
+        result = _decode(code, login_text.unframe(stdout), login_text.unframe(stderr))
+        # Some programs exit with the same code as ssh. Their output is complete.
+        if code == ssh.SSH_FAILED and login_text.END not in stdout:
+            raise NodeUnreachable(f"{self.name} does not answer: {_reason(argv, result)}")
+        return result
 
 
-def _reason(argv: Sequence[str], result: ProgramResult) -> str:
+def _decode(code: int, stdout: bytes, stderr: bytes) -> ProgramResult:
+    return ProgramResult(
+        code, stdout.decode("utf-8", "surrogateescape"), stderr.decode("utf-8", "replace")
+    )
+
+
+def _reason(argv: Argv, result: ProgramResult) -> str:
     """Return the last error message of a program, or else its exit code."""
     for line in reversed(result.stderr.splitlines()):
         # Skip mount's last line, which only refers to dmesg.
         if line.strip() and "dmesg(1)" not in line:
             return line.strip().removeprefix("mailha: ")
-    argv = [argv] if isinstance(argv, str) else argv  # LEGACY
     return exit_error(argv, ChildResult(result.code, os.fsencode(result.stdout))).reason
 
 
