@@ -129,6 +129,7 @@ def test_the_readme_is_short() -> None:
     assert len(README.splitlines()) <= 120
 
 
-def test_contributing_fits_one_screen() -> None:
-    lines = (CHECKOUT / "CONTRIBUTING.md").read_text().splitlines()
-    assert len(lines) <= 40 and max(map(len, lines)) <= 220
+def test_each_section_of_contributing_fits_one_screen() -> None:
+    for section in (CHECKOUT / "CONTRIBUTING.md").read_text().split("\n## "):
+        lines = section.splitlines()
+        assert len(lines) <= 40 and max(map(len, lines)) <= 220

@@ -47,7 +47,7 @@ class ScriptedNode(Node):
         return None if result.code else result.stdout
 
     def call(self, function, *, timeout=0, **arguments):
-        return self.run(function.__name__)
+        return self.run([function.__name__])
 
 
 def interrupted_at_each_command(make, act):

@@ -101,8 +101,8 @@ def back_up(pair, monkeypatch):  # noqa: F811
         pair.machine.clock.sleep(1)
         return call(pair.machine, "backup", *shlex.split(command))
 
-    monkeypatch.setattr(operation, "plan", lambda *_, **__: operation.BackupPlan(
-        "alice", [], ["/etc"], [], [], []))
+    monkeypatch.setattr("mailha.tasks.backup.command.plan_backup",
+                        lambda *_, **__: operation.BackupPlan("alice", [], ["/etc"], [], [], []))
     return run
 
 

@@ -45,7 +45,7 @@ def test_no_task_is_imported_by_another_task_or_by_the_frame():
 
 
 def test_no_value_becomes_shell_text():
-    """mypy accepts a string as a list of arguments, and a formatted string as a script."""
+    """mypy accepts a formatted string as a script."""
     places = []
     for path, source in SOURCES.items():
         if path.parts[0] in ("steps", "tasks") or "mailha.pair" in source:
@@ -57,7 +57,7 @@ def lines_with_shell_text(source):
     for call in ast.walk(ast.parse(source)):
         if isinstance(call, ast.Call) and call.args:
             name, text = ast.unparse(call.func).split(".")[-1], call.args[0]
-            if name in ("run", "attempt", "succeeds", "script", "shell", "run_editor") \
+            if name in ("script", "shell", "run_editor") \
                     and isinstance(text, (ast.Constant, ast.JoinedStr)):
                 yield call.lineno
 
@@ -77,7 +77,7 @@ def test_only_the_editor_edits_the_files_of_the_administrator():
     """>> joins two lines if the final newline is missing, and sed -i replaces a symbolic link."""
     pattern = re.compile(r"""\s>>(?! \d)|\btee +-a|\b(sed|perl)\b[^|;]*[ "]-(\w*i\b|-in-place)""")
     # Two logs of mailha's own, and advice that mailha does not run.
-    allowed = (">>{TRIAL}", '>>"$0"', "remedy=")
+    allowed = ('>>"$log"', '>>"$0"', "remedy=")
     edits = []
     for path, source in SOURCES.items():
         edits += [f"{path}: {line}" for line in source.splitlines()

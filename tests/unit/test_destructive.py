@@ -12,13 +12,15 @@ from pathlib import Path
 import pytest
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-PACKAGES = ("steps", "operations", "setup", "site", "drill", "flow", "cli")
+LIBRARY = CHECKOUT / "lib/mailha"
+FILES = ("steps/*.py", "tasks/**/*.py", "pair/*.py", "site/*.py", "flow/*.py", "status/*.py",
+         "cli/*.py", "agent/install.py")
 
 CALL = re.compile(r"""
     (.*\.)?(unlink|rmdir|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge|rsync|erase
             |make_file_system|create_metadata|is_same_disk|allow_erasing|rewrite|run_editor)
-    | (os|.*files)\.(remove|replace) | shutil\.(copy.*|move) | data\.copy | proofs\.record
-    | editing\.(edit|replace_lines)
+    | .*\.(remove|edit|delete) | (os|.*files)\.replace | shutil\.(copy.*|move) | data\.copy | proofs\.record
+    | editing\.replace_lines | keys\.revoke
     | (?!.*(stdout|stderr|stream)).*\.write""", re.VERBOSE)
 
 COMMAND = re.compile(r"""
@@ -28,6 +30,11 @@ COMMAND = re.compile(r"""
     | (^|\s)--?delete\b | cibadmin\ --(erase|replace) | \bnft\ (delete|flush)
     | \b(create|wipe)-md | discard-my-data | drbdadm\ (invalidate|primary)
     | \s>(?!/dev/null)["'/$@]""", re.VERBOSE)
+
+
+def constants(parts):
+    """Return the parts of a string or of a list of arguments, with "@" for each value."""
+    return [str(part.value) if isinstance(part, ast.Constant) else "@" for part in parts]
 
 
 def destroys(node):
@@ -40,8 +47,9 @@ def destroys(node):
         if CALL.fullmatch(name) \
                 or name.endswith("open") and re.search(r"'(w|r\+)b?'|O_TRUNC", ast.unparse(node)):
             return True
-    if isinstance(node, ast.JoinedStr) and COMMAND.search("".join(
-            part.value if isinstance(part, ast.Constant) else "@" for part in node.values)):
+    if isinstance(node, ast.JoinedStr) and COMMAND.search("".join(constants(node.values))):
+        return True
+    if isinstance(node, ast.List) and COMMAND.search(" ".join(constants(node.elts))):
         return True
     if isinstance(node, ast.Constant):
         return isinstance(node.value, str) and bool(COMMAND.search(node.value))
@@ -49,11 +57,11 @@ def destroys(node):
 
 
 def places_in_the_code():
-    for package in PACKAGES:
-        for file in (CHECKOUT / "lib/mailha" / package).glob("*.py"):
+    for pattern in FILES:
+        for file in LIBRARY.glob(pattern):
             for node in filter(destroys, ast.parse(file.read_text()).body):
                 name = getattr(node, "name", "") or re.match(r"\w+", ast.unparse(node))[0]
-                yield f"{package}/{file.stem}: {name}"
+                yield f"{file.relative_to(LIBRARY).with_suffix('')}: {name}"
 
 
 def rows():
@@ -78,7 +86,7 @@ def test_each_row_names_tests_that_exist():
 
 
 @pytest.mark.parametrize("code", [
-    'node.run(f"cd /; rm -rf {path}")', 'run(["rsync", "--delete"])', "shutil.rmtree(path)",
-    'node.run(f"cat >{path}")', 'open(path, "w")', 'node.run(f"sbd -d {disk} create")'])
+    'node.remove(path)', 'run(["rsync", "--delete"])', "shutil.rmtree(path)",
+    'SCRIPT = "cat >$1"', 'open(path, "w")', 'node.run(["sbd", "-d", disk, "create"])'])
 def test_new_destructive_place_is_noticed(code):
     assert destroys(ast.parse(code))

@@ -12,6 +12,7 @@ from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.tasks.arguments import remainder
 
 DESCRIPTION = """\
 List the commands, verbs, options or nodes that complete the last word of a command line. bash runs
@@ -32,7 +33,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Print the completions, one per line."""
-    *before, prefix = main.remainder(options.words) or [""]
+    *before, prefix = remainder(options.words) or [""]
     # bash splits "--option=value" into three words.
     for word in _candidates(machine, [word for word in before if word != "="], prefix):
         if word.startswith(prefix):

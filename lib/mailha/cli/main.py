@@ -178,11 +178,6 @@ def _module_name(command: str, argv: Sequence[str]) -> str:
     return module_name(command)
 
 
-def remainder(words: Sequence[str]) -> list[str]:
-    """Return the value of an argument with nargs=REMAINDER, without the "--" before it."""
-    return list(words[1:] if words and words[0] == "--" else words)
-
-
 def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:
     """Run the command line, and exit the process.
 

@@ -8,6 +8,7 @@ ssh         the root login, through OpenSSH
 keys        setup's SSH key
 access      the temporary key of the other tasks
 copying     rsync between the nodes
+resolver    host names, as a node resolves them
 paths       setup's files on both nodes
 software    the remedy for a missing package
 waiting     the wait for a condition

@@ -35,5 +35,10 @@ backup_target       warns of a backup onto the mail disk, or into itself
 history             the last failover, drill and backup, and when the node last served
 schedule, jobs      the times of the regular switchover; the running jobs, for which it waits
 watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts
-node, access        run commands on either node; get a temporary root login for that
+closed_ports        the ports that a node closes at the floating addresses
+senders             the addresses from which mail leaves; dns_records looks up their PTR and SPF
+guards, target      the guards of a resource, and the resource that a command names
+unit_failures       which units have failed, and why
+replacement         the record of an unfinished `mailha replace`
+removal             prepare a node for the removal of the package
 """

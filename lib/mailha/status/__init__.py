@@ -2,6 +2,7 @@
 """The state of the pair on one screen: `mailha status`.
 
 gather      builds the report from Pacemaker's state and the results of mailha-watch.timer
+watch       one run of that timer
 remote      gets the report on either node: the standby queries the active node
 backups     the line "Last backup"
 served      the line "Last served", and the findings about the regular switchover

@@ -8,35 +8,29 @@ mail disk           the shared or mirrored disk that holds the site's data
 site list           the file on both nodes that says which units and directories move with the mail
 guard               a systemd drop-in that lets a unit start only where the cluster runs it
 
-The modules:
+Several tasks use these modules. A step that only one task uses is in that task's folder.
 
 step, runner        the interface, and the loop that runs steps; interruptions defers Ctrl-C
-state               the progress of a site's move into the cluster
-users, renumbering  create the site's accounts on the standby
+progress, state     the progress of long work, and of a site's move into the cluster
+standby             give the standby the site's users and software
+users, renumbering  create the site's accounts on the standby; homes keeps its own SSH logins
 packages            install the site's software on the standby, with apt, repositories and rpm
 rpm_repositories    the repositories and module streams of dnf and zypper
-corosync            join the two machines in a cluster; node_timeout sets the token timeout
+configuration       copy /etc and /usr/local to the standby, with host_names and skeleton
+local_mail          relay the standby's own mail; queue_mounts copies the mounts of Postfix's chroot
+config_sync         pair the nodes for config-sync
+corosync            join the two machines in a cluster
 fencing             test the fencing of each node; bmc detects the protocol of a BMC
 fencing_changes     change the address or login of the fencing devices
-watchdog, witness   set up sbd and test the watchdog; add a third vote
+watchdog, witness   set up sbd as watchdog_config describes it; prepare a node for a third vote
 volumes             create the mirror and the file system, with disk, blocks and drbd
-growing             enlarge the mail disk while it is mounted
-data                copy the directories to the mail disk; homes adds the standby's SSH keys
-proofs, holders     what may be destroyed; which processes still write to a directory
-configuration       adjust the settings for a pair; copy /etc and /usr/local to the standby
+proofs              what may be destroyed
 units               write the units' guards; stop and start the single server
-rehearsal           run the site from the copy, with clients locked out
 cluster             simulate and apply a patch to the CIB
 transitions         wait until Pacemaker has acted on a change
 placement           move the mail services, and bring them back if they do not start
+switchover          that move, with config-sync before and after it
 mail_flow           check that a task has not stopped the mail
-addresses           change the floating address, or add an IPv6 address
-roles, takeover     switch over; take a node out of service; let one node continue alone
-upgrades, updating  upgrade the packages of one node; pause config-sync and reboot
-replacement         replace a node with a new machine
-adoption            add services and directories to a running pair
-postfix             add Postfix to a running cluster
-single              turn the pair back into a single server
-alerts              set and test the email address for alerts
+roles               take a node out of service, or put it back
 watch_timer         set up mailha-watch.timer, which checks mail flow
 """

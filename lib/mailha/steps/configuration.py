@@ -275,7 +275,7 @@ def _receive_accounts(machine: Machine, listed: str, text: str) -> list[str]:
 def _activate(machine: Machine) -> None:
     """Make the system use the files that have arrived."""
 
-    def succeeds(*argv: str) -> bool:
+    def succeeds(argv: list[str]) -> bool:
         with suppress(ChildFailed):
             machine.children.run(argv, timeout=SCAN_TIMEOUT)
             return True
@@ -284,10 +284,10 @@ def _activate(machine: Machine) -> None:
     guards.repair_order(machine)  # a unit file may have arrived after its guard
     machine.systemd.reload(timeout=SCAN_TIMEOUT)
     # These also fail because of files that have nothing to do with the site.
-    succeeds("systemd-tmpfiles", "--create")
-    succeeds("ldconfig")
-    if succeeds("systemctl", "is-active", "--quiet", "apparmor"):
-        succeeds("systemctl", "reload", "apparmor")
+    succeeds(["systemd-tmpfiles", "--create"])
+    succeeds(["ldconfig"])
+    if succeeds(["systemctl", "is-active", "--quiet", "apparmor"]):
+        succeeds(["systemctl", "reload", "apparmor"])
     machine.children.run(["sync"], timeout=SCAN_TIMEOUT)
 
 

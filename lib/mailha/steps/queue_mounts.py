@@ -29,7 +29,7 @@ class QueueMount(NamedTuple):
 
 def _queue_mounts(node: Node) -> list[QueueMount]:
     """Return the queue mounts in a node's /etc/fstab."""
-    found = []
+    queue_mounts = []
     for line in (node.read(FSTAB) or "").splitlines():
         fields = line.split()
         if len(fields) < 4 or fields[0].startswith("#"):
@@ -37,8 +37,8 @@ def _queue_mounts(node: Node) -> list[QueueMount]:
         source, target, _, options = fields[:4]
         is_bind = not {"bind", "rbind"}.isdisjoint(options.split(","))
         if is_bind and any(path.startswith(f"{DEFAULT_QUEUE}/") for path in (source, target)):
-            found.append(QueueMount(source, target, options))
-    return found
+            queue_mounts.append(QueueMount(source, target, options))
+    return queue_mounts
 
 
 def _is_mount_point(node: Node, path: str) -> bool:

@@ -9,7 +9,6 @@ import shlex
 import shutil
 
 from mailha.agent.values import Invalid
-from mailha.cli import main
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
@@ -22,6 +21,7 @@ from mailha.site.backup_target import TargetCheck
 from mailha.status.gather import View
 from mailha.steps import transitions
 from mailha.tasks import roles, task
+from mailha.tasks.arguments import remainder
 from mailha.tasks.backup.backup_result import BackupRecorder
 from mailha.tasks.backup.plan import Backup, BackupPlan, plan_backup
 
@@ -88,7 +88,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Make the backup, and return the backup program's exit code. Raises errors.Failed."""
-    command = main.remainder(options.program)
+    command = remainder(options.program)
     # Require the "--", which shows where mailha's options end. In "mailha backup --stop PROGRAM
     # --dry-run", the last option would go to PROGRAM, and the mail service would really stop.
     is_complete = options.program[0] == "--" if command else options.dry_run
@@ -149,7 +149,7 @@ def _plan(
     machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
 ) -> BackupPlan | None:
     """Return the plan, or None on the standby. Raises errors.Failed."""
-    command = main.remainder(options.program)
+    command = remainder(options.program)
     backup_resources = resources(view.situation.cib, view.service.server)
     node = node_with_disks(view.situation.status, backup_resources.disks)
     if node != view.situation.here:

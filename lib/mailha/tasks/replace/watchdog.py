@@ -19,9 +19,9 @@ def require_same_disk(pair: Pair, device: str) -> None:
     """Raise errors.Failed unless a new machine sees the sbd disk. Changes nothing."""
     command = ["dd", f"if={device}", "bs=4096", "count=1", "iflag=direct", "status=none"]
     expected = pair.active.run(command)
-    found = pair.standby.run(command, accept=(0, 1))  # the device may be missing there
+    header = pair.standby.run(command, accept=(0, 1))  # the device may be missing there
     # Only the first sector is constant: the others hold the messages for the nodes.
-    if os.fsencode(found)[:512] != os.fsencode(expected)[:512]:
+    if os.fsencode(header)[:512] != os.fsencode(expected)[:512]:
         raise errors.Failed(
             f"{device} on {pair.standby.name} is not the sbd disk",
             remedy=f"give that disk the name that it has on {pair.active.name}",

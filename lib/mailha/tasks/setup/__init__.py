@@ -1,5 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The task `mailha setup`."""
+"""The task `mailha setup`. Begin with session, which decides between these four jobs:
+
+create a pair       new_pair asks, plan prepares the machines, move migrates the site
+add to a pair       running_pair asks, extend plans
+change a setting    change_questions asks, change and watchdog plan
+undo                undo before the migration; undo_pair and dissolve after it
+
+Each module *_questions asks about one subject. answers_file and comparison read the answers from a
+file instead. The steps that only setup uses are in steps/.
+"""
 
 from mailha.tasks import HelpLine
 

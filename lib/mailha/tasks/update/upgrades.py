@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from typing import Mapping, NamedTuple, Sequence
+from typing import Mapping, NamedTuple
 
 from mailha.common import errors
 from mailha.pair.node import Node
@@ -132,7 +132,7 @@ def install_command(versions: Mapping[str, str]) -> list[str]:
     return [*_APT, "--no-remove", "--only-upgrade", "install", *packages]
 
 
-def _apt(node: Node, action: str, command: Sequence[str], timeout: float = QUERY_TIMEOUT) -> str:
+def _apt(node: Node, action: str, command: list[str], timeout: float = QUERY_TIMEOUT) -> str:
     result = node.attempt(command, timeout=timeout)
     if result.code != 0:
         cause = apt.cause(f"{result.stdout}\n{result.stderr}")

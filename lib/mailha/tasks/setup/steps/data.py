@@ -165,7 +165,7 @@ def _copy_recent_files(
     _run_rsync(node, shell(COPY_SELECTED, directory, source, *expression))
 
 
-def _run_rsync(node: Node, command: Sequence[str]) -> None:
+def _run_rsync(node: Node, command: list[str]) -> None:
     result = node.attempt(command, timeout=COPY_TIMEOUT)
     if result.code not in (0, FILES_VANISHED):
         # rsync's first error line gives the cause.
