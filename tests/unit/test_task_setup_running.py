@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import pytest
 from fake_pair import interrupted, serving_pair
 from fake_pair.inventory import add_service
 
@@ -113,13 +114,28 @@ def test_mail_server_runs_again_after_a_directory_with_messages_has_moved():
 
 
 def test_earlier_pair_is_converted_and_tested_with_a_switchover():
-    pairs = list(set_up(of_an_earlier_release, "convert: yes"))
-    # The conversion counts as finished two steps before its switchover. A run that is killed in
-    # between leaves the site on alice, untested.
-    assert pairs[0].cluster.active == "bob"
-    assert [pair.cluster.active for pair in pairs].count("alice") <= 2
-    for pair in pairs:
+    for pair in set_up(of_an_earlier_release, "convert: yes"):
+        assert pair.applied.count("SwitchoverTest") == 1
+        # A test that is killed before it has compared the listeners is repeated, back to alice.
+        assert pair.cluster.active == "bob" or "alice: test a switchover" in pair.result.out
         assert_is_on_the_mail_disk(pair, "/var/lib/rspamd", "rspamd.service")
         assert pair.cluster.cib.xpath("//nvpair[@name='profile']/@value") == ["site"]
         for part in ("mounts", "services", "jobs"):
             assert pair.cluster.places(f"dovecot_site_{part}") == [pair.cluster.active]
+
+
+@pytest.mark.parametrize("again_on", ["alice", "bob"])
+def test_failed_switchover_of_a_conversion_is_not_skipped_by_the_next_run(again_on):
+    pair, line = of_an_earlier_release(), "setup --answers /root/answers"
+    for machine in (pair.alice, pair.bob):
+        machine.write("/root/answers", "convert: yes", 0o600)
+    pair.cluster.broken["dovecot_site_services", "bob"] = "rspamd.service did not start"
+    assert pair.run(line).code == 1 and pair.cluster.active == "alice"
+    pair.alice.facts.clear()
+    pair.cluster.broken.clear()
+    pair.alice.execute("crm_resource", "--cleanup")
+
+    code, out, _ = pair.run(line, on=again_on)
+    assert code == 0 and "bob: test a switchover" in out
+    for name in ("alice", "bob"):
+        assert pair.run(line, on=name).code == 0 and pair.cluster.active == "bob"

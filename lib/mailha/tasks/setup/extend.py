@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from mailha.pair.paths import UNTESTED_CONVERSION
 from mailha.products import programs
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -74,7 +75,7 @@ def steps(extension: Extension) -> list[Step]:
     result += [local_mail.RelayLocalMail(node, pair, new_programs) for node in pair.nodes]
     result += [local_mail.SetRelayOrigin(node, active) for node in pair.nodes]
     result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
-    if extension.converts:
+    if extension.converts or any(node.exists(UNTESTED_CONVERSION) for node in pair.nodes):
         result.append(adoption.SwitchoverTest(pair))
     return result
 

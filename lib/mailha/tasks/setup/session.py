@@ -23,7 +23,7 @@ from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.keys import remove_keys
 from mailha.pair.node import CommandFailed, Node, local
-from mailha.pair.paths import DIRECTORY, KEY
+from mailha.pair.paths import DIRECTORY, KEY, UNTESTED_CONVERSION
 from mailha.products.catalog import mail_servers
 from mailha.site import model
 from mailha.steps.interruptions import SIGNALS
@@ -316,6 +316,8 @@ class Setup:
         if not moves_whole_site(running, site) and running_pair.offer_conversion(
             self._terminal, self._questions, site
         ):
+            return True
+        if self._here.exists(UNTESTED_CONVERSION):
             return True
         # If the whole site moves, both nodes have the same /etc/postfix, so checking one is enough.
         if moves_whole_site(running, site) and not SetRelayOrigin(self._here, self._here).done():

@@ -17,7 +17,7 @@ from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed, Node
-from mailha.pair.paths import BACKUP_SUFFIX
+from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY, UNTESTED_CONVERSION
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
@@ -346,6 +346,7 @@ class SyncWholeSite(Step):
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
+        self._nodes = pair.nodes
         self._resource = pair.site.sync
         self._cluster = Cluster(pair.active)
 
@@ -355,6 +356,10 @@ class SyncWholeSite(Step):
 
     def apply(self) -> None:
         """Change the parameter. config-sync applies it without a restart of the mail services."""
+        # With this parameter the pair counts as converted, but SwitchoverTest is still to come.
+        for node in self._nodes:
+            node.make_directory(DIRECTORY, 0o700)
+            node.write(UNTESTED_CONVERSION, "", 0o600)
         self._cluster.resource(
             self._resource, "--set-parameter", "profile", "--parameter-value", "site"
         )
@@ -378,3 +383,5 @@ class SwitchoverTest(cluster.Switchover):
             raise errors.Failed(
                 f"{error}. {self._pair.active.name} is the active node again"
             ) from None
+        for node in self._pair.nodes:
+            node.remove(UNTESTED_CONVERSION)
