@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import pytest
 from fake_pair import interrupted, serving_pair
+from fake_pair.drbd import SYNC_TIME
+from fake_pair.machine import KILLED
 
 from mailha.products.product import Volume
 
@@ -49,9 +51,35 @@ def test_shared_disk_grows_on_both_nodes(device):
 
 
 def test_size_is_added_to_a_mirror_only_once():
-    for pair in grown(with_larger_local_disks, f"grow --yes {PLACE} +20G"):
+    for pair in interrupted(with_larger_local_disks, f"grow --yes {PLACE} +20G"):
         assert sizes(pair, "/dev/drbd0") == (120, 120, 120)
         assert sizes(pair, "/dev/drbd1") == (100, 100, 100)
+
+
+def test_size_is_not_added_twice_if_the_terminal_was_lost_before_the_report():
+    pair, line = with_larger_local_disks(), f"grow --yes {PLACE} +20G"
+
+    def hang_up(kind, text):
+        pair.processes[0].is_dead = True
+
+    pair.at_moment = hang_up
+    assert pair.run(line).code == KILLED
+    pair.at_moment = lambda kind, text: None
+    pair.clock.sleep(SYNC_TIME)
+    for repeated in (f"{line} --dry-run", line):
+        code, out, _ = pair.run(repeated)
+        assert sizes(pair, "/dev/drbd0") == (120, 120, 120)
+        assert code == 0 and "has already added 20 GiB" in out
+    pair.run(line)
+    assert sizes(pair, "/dev/drbd0") == (140, 140, 140)
+
+
+def test_size_is_added_again_after_a_reported_success():
+    pair = with_larger_local_disks()
+    for size in (120, 140):
+        assert pair.run(f"grow --yes {PLACE} +20G").code == 0
+        assert sizes(pair, "/dev/drbd0") == (size, size, size)
+        pair.clock.sleep(SYNC_TIME)
 
 
 def test_file_system_waits_until_the_standbys_volume_has_grown():

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Enlarge the mail disks: the possible sizes, the checks and the steps.
 
-An interrupted run saves no state, and needs none. The file system grows last, so the next run sees
-the same file system size and computes the same target size. It then plans steps only for the layers
+The run after an interruption computes the same target size, and plans steps only for the layers
 (logical volume, DRBD, file system) that are still too small.
 """
 
@@ -41,10 +40,12 @@ class SizeRequest(NamedTuple):
 
     amount: the size in bytes.
     is_added: True if the amount is added to the current size.
+    base: the size to add to instead, because an interrupted run has started from it; or 0.
     """
 
     amount: int
     is_added: bool
+    base: int = 0
 
     @classmethod
     def parse(cls, text: str) -> SizeRequest:
@@ -157,7 +158,7 @@ def plan(nodes: Sequence[Node], volumes: Sequence[Volume], request: SizeRequest 
 def _plan_disk(nodes: Sequence[Node], volume: Volume, request: SizeRequest | None) -> Growth:
     """Return the steps for one mail disk. Raises NoRoom or errors.Failed."""
     place, path = volume.place, disks.path_of(volume.device)
-    nodes, file_system = _find_mount(nodes, place)
+    nodes, file_system = find_mount(nodes, place)
     drbd_volumes = _drbd_volumes(nodes, path)
     if drbd_volumes:
         resync_error = _check_mirror(nodes[0], drbd_volumes[nodes[0]].resource)
@@ -187,7 +188,7 @@ def _plan_disk(nodes: Sequence[Node], volume: Volume, request: SizeRequest | Non
     return Growth(steps, groups, mirror_grows)
 
 
-def _find_mount(nodes: Sequence[Node], place: str) -> tuple[list[Node], FileSystem]:
+def find_mount(nodes: Sequence[Node], place: str) -> tuple[list[Node], FileSystem]:
     """Return the nodes, the active one first, and the file system. Raises errors.Failed."""
     mounts = {node: mounted for node in nodes if (mounted := disks.file_system(node, place))}
     if len(mounts) != 1:
@@ -289,13 +290,14 @@ def _requested_size(
             "always fills its disk",
             remedy="run 'mailha grow' without a size",
         )
-    target_size = request.amount + (current_size if request.is_added else 0)
+    base = request.base or current_size
+    target_size = max(base + request.amount, current_size) if request.is_added else request.amount
     if target_size < current_size:
         raise errors.Failed(
             f"{place} is already {format_size(current_size)}, and mailha never shrinks a disk",
             remedy="specify a larger size, or +SIZE to add space",
         )
-    if request.is_added and fills(current_size, target_size):
+    if request.is_added and fills(base, target_size):
         raise errors.Failed(
             f"an increase of {format_size(request.amount)} is too small for {place}",
             remedy="specify a larger size",
