@@ -67,7 +67,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Replace the node. Raises errors.Failed."""
     if options.in_unit:
-        unit.run_steps(machine, lambda: _steps(machine), terminal.line)
+        unit.run_steps(machine, lambda: _steps(machine, options.node), terminal.line)
     elif not task.follow_if_running(machine, terminal, options):
         _ask_and_start(machine, terminal, options, _read_view(machine))
 
@@ -84,14 +84,24 @@ def _read_view(machine: Machine) -> View:
         ) from None
 
 
-def _steps(machine: Machine) -> list[Step]:
+def _steps(machine: Machine, node: str) -> list[Step]:
     """Return the steps of the replacement that _ask_and_start() has saved."""
     planned, here = unfinished_replacement(machine), local(machine)
     if planned is None:
+        if _has_joined(machine, _read_view(machine), node):
+            return plan.final_waits(machine, model.read(here), node)
         raise errors.Failed(f"{RECORD} is missing", remedy="run 'mailha replace' again")
     return plan.steps(
         machine, plan.pair_with(model.read(here), here, _new_machine(machine, planned)), planned
     )
+
+
+def _has_joined(machine: Machine, view: View, node: str) -> bool:
+    """Return True if the last task has replaced the node, but has not finished its final waits."""
+    last = documents.read(machine, unit.RECORD, unit.TaskRecord)
+    if last is None or last.is_done or last.arguments != ["replace", node]:
+        return False
+    return node in view.situation.status.online and not machine.files.exists(RECORD)
 
 
 def _new_machine(machine: Machine, planned: Replacement) -> Node:
@@ -112,6 +122,12 @@ def _ask_and_start(
             raise errors.Failed(f"that is not '{word}', so nothing was changed")
 
     node, here = roles.node_named(view, options.node), local(machine)
+    if _has_joined(machine, view, node):
+        site = model.read(here)
+        waits = plan.final_waits(machine, site, node)
+        if task.confirm_plan(terminal, options, f"The new {node} has joined the pair.", waits):
+            _launch(machine, terminal, site, node)
+        return
     site = plan.require_possible(machine, view, node)
     if options.disk and not site.mirror:
         raise errors.Failed("this pair does not use DRBD", remedy="omit --disk")
@@ -150,6 +166,11 @@ def _ask_and_start(
         here.run(["stonith_admin", "--confirm", node])
     authorize_peer(here, new)
     documents.write(machine, RECORD, planned)
+    _launch(machine, terminal, site, node)
+
+
+def _launch(machine: Machine, terminal: Terminal, site: model.Site, node: str) -> None:
+    """Apply the steps, and say what is left for the administrator."""
     task.launch(machine, terminal, ["replace", node])
     terminal.say(
         f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "

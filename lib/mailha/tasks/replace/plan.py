@@ -417,9 +417,12 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
     ]
     if watch_timer.StartTimer(here).done():
         result.append(watch_timer.StartTimer(new))
-    result.append(FinishReplacement(pair))
-    if site.mirror:
-        result.append(WaitForCopy(machine, name))
+    return [*result, FinishReplacement(pair), *final_waits(machine, site, name)]
+
+
+def final_waits(machine: Machine, site: Site, node: str) -> list[Step]:
+    """Return the steps that remain when the new node is in service, and RECORD is gone."""
+    result: list[Step] = [WaitForCopy(machine, node)] if site.mirror else []
     return [*result, WaitForSync(machine, site.sync)]
 
 
