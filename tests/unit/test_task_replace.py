@@ -1,55 +1,143 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The steps with which `mailha replace` lets a new machine join the fake pair."""
+"""`mailha replace` on the fake pair."""
 
 from __future__ import annotations
 
-import pytest
-from fake_pair import serving_pair, witness
-from test_task_setup_watchdog import WITNESS, change, run_with_interruptions
+from fake_pair import disks, interrupted, serving_pair, witness
+from fake_pair.interruptions import kill
+from fake_pair.openssh import HOST_KEY
+from test_task_setup import AGENTS
+from test_task_setup_watchdog import WITNESS, change
 
-from mailha.pair.paths import TESTED_DEVICES
-from mailha.steps import corosync, fencing
-from mailha.sync.peers import PEERS
-from mailha.tasks.replace import steps, watchdog
+from mailha.pair import keys, paths
+from mailha.steps import corosync, drbd
+from mailha.sync import peers
+
+REPLACE = "replace bob --yes"
+OLD_KEY = "the key that the old machine knows"
+
+
+def with_new_machine(pair, *, is_clean=True):
+    """Power off the standby, and put a freshly installed machine in its place."""
+    survivor = pair.machines[pair.cluster.active]
+    old = survivor.other
+    survivor.write(corosync.KEY, OLD_KEY)
+    survivor.write(paths.TESTED_DEVICES, f"{old.name} {old.bmc}\n")
+    survivor.write("/etc/redis/redis.conf", "port 6380\n")
+    (mail_disk(survivor) / "message").write_text("Subject: hello")
+    pair.mail_started = start_of_mail_server(pair)
+    old.power_off(is_clean=is_clean)
+    new = pair.add_machine(old.name, old.address)
+    for agent in (*AGENTS, "linbit/drbd", "mailha/mariadb"):
+        new.write(f"/usr/lib/ocf/resource.d/{agent}", "", 0o755)
+    for name in old.volume_groups:
+        disks.add_volume_group(new, name)
+    if not pair.site.mirror:
+        for volume in pair.site.volumes:
+            disks.connect(new, volume.device, survivor.disks[volume.device].medium)
+    return pair
+
+
+def assert_is_replaced(pair, active="alice"):
+    survivor = pair.machines[active]
+    new = survivor.other
+    assert f"Mail flows, and {new.name} can take over." in pair.result.out, pair.result.err
+    assert pair.cluster.active == active and not pair.cluster.standby
+    assert start_of_mail_server(pair) == pair.mail_started
+    assert (mail_disk(new) / "message").read_text() == "Subject: hello"
+    assert new.read(corosync.KEY) == survivor.read(corosync.KEY) != OLD_KEY
+    assert new.read("/etc/redis/redis.conf") == "port 6380\n"
+    assert new.is_active("mailha-watch.timer")
+    assert new.read(f"{HOST_KEY}.pub").split()[1] in survivor.read(peers.KNOWN_HOSTS)
+    for machine in (survivor, new):
+        assert keys.COMMENT not in machine.read(peers.AUTHORIZED_KEYS)
+        assert not machine.files.exists(paths.KEY)
+
+
+def start_of_mail_server(pair):
+    return pair.cluster.running[pair.site.server[-1].name, pair.cluster.active][0]
+
+
+def mail_disk(machine):
+    return machine.disks[machine.pair.site.volumes[0].device].medium.files
+
+
+def assert_can_be_continued(pair):
+    assert "run it again to continue" in pair.result.err
+    if "PutInService" not in pair.applied:
+        assert pair.cluster.online - pair.cluster.standby == {pair.cluster.active}
+
+
+def run_and_kill_after_each_step(pair, line):
+    """Interrupt one replacement again and again, which takes less time than interrupted()."""
+    seen = set()
+
+    def interrupt(kind, text):
+        if text.startswith("after ") and text not in seen:
+            seen.add(text)
+            kill(pair)
+
+    pair.at_moment = interrupt
+    for _ in range(40):
+        if pair.run(line, on=pair.cluster.active).code == 0:
+            return
+        assert_can_be_continued(pair)
+
+
+def test_replacement_with_a_shared_disk_is_continued_after_each_step():
+    pair = with_new_machine(serving_pair())
+    run_and_kill_after_each_step(pair, REPLACE)
+    assert_is_replaced(pair)
+    assert pair.bob.boots == 1
+    assert "bob is online" in pair.run(REPLACE).err
+    pair.at_moment = lambda kind, text: None
+    assert "Mail flows, and alice can take over." in pair.run("switchover --yes").out
+
+
+def test_replacement_with_drbd_is_continued_after_each_step():
+    def make():
+        return with_new_machine(serving_pair(mirror="mail"))
+
+    def again(pair):
+        assert_can_be_continued(pair)
+        pair.run(REPLACE)
+
+    for pair in interrupted(make, REPLACE, again=again):
+        assert_is_replaced(pair)
+        assert pair.bob.boots == 1 and pair.bob.drbd.disk == "UpToDate"
+        assert pair.bob.read(drbd.FILE) == pair.alice.read(drbd.FILE)
+        assert 'shared-secret "secret"' not in pair.alice.read(drbd.FILE)
+        assert pair.applied.count("CreateEmptyCopy") == 1
+
+
+def test_new_machine_gets_the_watchdog_and_the_vote_of_the_witness():
+    pair = serving_pair()
+    witness.add_witness(pair)
+    change(pair, WITNESS)
+    run_and_kill_after_each_step(with_new_machine(pair), "replace alice --yes")
+    assert_is_replaced(pair, active="bob")
+    assert "never boot the old alice again" in pair.result.out + pair.result.err
+    assert pair.alice.boots == 2
+    assert pair.alice.is_active("sbd.service") and witness.has_vote(pair.alice)
 
 
 def test_online_node_is_not_replaced():
     pair = serving_pair()
-    assert "bob is online" in pair.run("replace bob --yes").err
+    assert "bob is online" in pair.run(REPLACE).err
     assert not pair.applied
 
 
-@pytest.mark.parametrize("has_witness", [False, True])
-def test_new_machine_is_tested_and_joins_with_a_new_key(has_witness):
-    pair = serving_pair()
-    if has_witness:
-        witness.add_witness(pair)
-        change(pair, WITNESS)
-    survivor = pair.machines[pair.cluster.active]
-    old = survivor.other
-    survivor.write(corosync.KEY, "the old key")
-    survivor.write(TESTED_DEVICES, f"{old.name} {old.bmc}\n")
-    old.power_off()
-    new = pair.add_machine(old.name, old.address)
-    with pair.nodes(survivor.name) as (here, _):
-        secrets = steps.digests(here)
+def test_machine_that_was_never_fenced_is_replaced_only_after_its_name_is_typed():
+    pair = with_new_machine(serving_pair(), is_clean=False)
+    assert "nothing was changed" in pair.run(REPLACE, stdin="yes\n").err
+    assert pair.cluster.lost == {"bob"} and not pair.applied
+    pair.run(REPLACE, stdin="bob\n")
+    assert_is_replaced(pair)
 
-    def joining(machine, running):
-        nodes = {node.name: node for node in running.nodes}
-        tests, activation = watchdog.steps(running, softdog=False)
-        return [
-            steps.RevokeSecrets(running, secrets),
-            steps.CopyMailhaFiles(running),
-            fencing.VerifyFencing(machine, running.standby, nodes, running.site.fencing[new.name]),
-            *tests,
-            steps.JoinCorosync(running),
-            *activation,
-            corosync.StartCluster(running.standby),
-        ]
 
-    run_with_interruptions(pair, joining)
-    assert pair.cluster.online == {"alice", "bob"} and pair.cluster.active == survivor.name
-    assert new.read(corosync.KEY) == survivor.read(corosync.KEY) != "the old key"
-    assert not survivor.files.exists(f"{PEERS}/{old.name}")
-    assert new.boots == (2 if has_witness else 1)
-    assert new.is_active("sbd.service") == witness.has_vote(new) == has_witness
+def test_disk_with_the_only_copy_is_not_erased():
+    pair = with_new_machine(serving_pair(mirror="mail"))
+    disks.add(pair.bob, "/dev/sdb", pair.alice.disks["/dev/data0/mailha"].medium)
+    code, _, err = pair.run(f"{REPLACE} --disk /dev/sdb --disk data1")
+    assert code == 1 and "alice has the only copy of the mail" in err
+    assert not pair.applied

@@ -33,11 +33,13 @@ class Medium:
 
     files: a real directory for the files of its file system.
     start: what dd has written.
+    end: the last block, in which DRBD keeps a random number.
     """
 
     size: int
     files: Path
     start: str = ""
+    end: str = ""
     tags: dict[str, str] = field(default_factory=dict)
     file_system_size: int = 0
 
@@ -261,7 +263,9 @@ def copy_blocks(machine, command):
         _unmounted_medium(machine, command.value("of")).start = command.stdin
         return 0
     source = machine.disks.get(command.value("if"))
-    return source.medium.start if source else 1
+    if source is None:
+        return 1
+    return source.medium.end if command.value("skip") else source.medium.start
 
 
 @program("wipefs", "--all")

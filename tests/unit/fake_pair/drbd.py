@@ -48,6 +48,7 @@ def add_mirror(machine, site):
         machine.execute("lvcreate", "--size", f"{disks.SIZE >> 20}m", "--name", "mailha", group)
         paths.append(f"/dev/{group}/mailha")
         machine.disks[paths[-1]].medium.format()
+        machine.disks[paths[-1]].medium.end = f"metadata {number} of {machine.name}"
     nodes = (machine.pair.alice, machine.pair.bob)
     cards = tuple(NetworkCard("eth0", IPv4Interface(f"{node.address}/24")) for node in nodes)
     link = CommonNetwork(cards[0].interface.network, cards)
