@@ -141,3 +141,9 @@ def test_disk_with_the_only_copy_is_not_erased():
     code, _, err = pair.run(f"{REPLACE} --disk /dev/sdb --disk data1")
     assert code == 1 and "alice has the only copy of the mail" in err
     assert not pair.applied
+
+
+def test_plan_does_not_show_the_fencing_test_of_the_old_machine_as_done():
+    pair = with_new_machine(serving_pair())
+    assert "[open] bob: restart through the fencing device" in pair.run(f"{REPLACE} --dry-run").out
+    assert not pair.applied

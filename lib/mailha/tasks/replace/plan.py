@@ -59,6 +59,7 @@ from mailha.tasks.replace.steps import (
     PutInService,
     RequireConfiguration,
     RevokeSecrets,
+    VerifyNewFencing,
     WaitForCopy,
     WaitForNode,
     backing_sizes,
@@ -392,11 +393,11 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
         )
     if site.fencing:
         result += [
-            fencing.VerifyFencing(
+            VerifyNewFencing(
                 machine,
-                new,
-                {node.name: node for node in pair.nodes},
+                pair,
                 _with_parameters(site.fencing[name], planned.fencing),
+                planned.secrets,
             ),
             fencing_changes.RetryDevices(here),
         ]

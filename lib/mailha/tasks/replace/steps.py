@@ -29,6 +29,7 @@ from mailha.steps import (
     homes,
     units,
 )
+from mailha.steps.fencing import VerifyFencing
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.sync import peers
@@ -171,6 +172,27 @@ class CopySite(Step):
         if listed.both:
             units.StartOnBoth(self.node, self._pair).apply()
         return warnings
+
+
+class VerifyNewFencing(VerifyFencing):
+    """Test the fencing of the new machine. old: as for RevokeSecrets."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        pair: Pair,
+        node_devices: Sequence[devices.FencingDevice],
+        old: Sequence[str],
+    ) -> None:
+        super().__init__(
+            machine, pair.standby, {node.name: node for node in pair.nodes}, node_devices
+        )
+        self._active = pair.active
+        self._old = old
+
+    def done(self) -> bool:
+        """Return True if it is tested. Before RevokeSecrets, the record is of the old machine."""
+        return super().done() and digests(self._active)[0] != self._old[0]
 
 
 class CreateEmptyCopy(Step):
