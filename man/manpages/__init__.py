@@ -7,6 +7,7 @@ The source of a page is ``man/NAME.SECTION.in``, in roff. These marker lines are
     @ACTIONS@           the agent's actions with their timeouts
     @DESCRIPTION@       the long description from the agent's meta-data
     @COMMANDS@          the list of commands from `mailha --help`
+    @USAGE@             the syntax of each command and verb
     @FILE path@         a file of the source tree, as an example
     @SECTION name@      the fragment man/sections/NAME.in
     @ERROR message@     the heading of an entry about a message, quoted from the code; words in

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The parts of a page that come from the declaration of an agent."""
+"""The parts of a page that come from the declaration of an agent or a command."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from manpages import roff
 
 from mailha.agent import loading
 from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Parameter
+from mailha.cli import main
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
 from mailha.fencing.metadata import option_syntax
 
@@ -20,6 +21,18 @@ def agent_of(page: str) -> Declared:
     name = page[len("ocf_mailha_"):] if page.startswith("ocf_mailha_") else page
     agent: Declared = loading.declaration(name)
     return agent
+
+
+def usage() -> List[str]:
+    """Return the synopsis of each command and verb of mailha."""
+    lines = []
+    for command in main.parser(main.COMMANDS)[1].values():
+        for parser in command.subparsers_by_name.values() or [command]:
+            syntax = parser.format_usage().partition(parser.prog)[2].replace("[-h]", "")
+            lines.append(f'.SY "{roff.escape(parser.prog)}"')
+            if syntax.strip():
+                lines.append(roff.escape(" ".join(syntax.split())))
+    return [*lines, ".YS"]
 
 
 def parameters(agent: Declared) -> List[str]:

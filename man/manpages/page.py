@@ -100,6 +100,8 @@ def _replacement(word: str, argument: str, name: str, names: Dict[str, str]) -> 
         return roff.literal((CHECKOUT / argument).read_text())
     if word == "COMMANDS":
         return roff.literal(commands.overview())
+    if word == "USAGE":
+        return generated.usage()
     if word == "ERROR":
         return [".TP", roff.message(argument)]
     if word == "SECTION":
