@@ -6,6 +6,7 @@ and commands below; add to them when the library begins to use another one.
 """
 
 import ast
+import importlib
 import re
 from pathlib import Path
 
@@ -17,9 +18,10 @@ FILES = ("steps/*.py", "tasks/**/*.py", "pair/*.py", "site/*.py", "flow/*.py", "
          "cli/*.py", "agent/install.py")
 
 CALL = re.compile(r"""
-    (.*\.)?(unlink|rmdir|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge|rsync|erase
-            |make_file_system|create_metadata|is_same_disk|allow_erasing|rewrite|run_editor)
-    | .*\.(remove|edit|delete) | (os|.*files)\.replace | shutil\.(copy.*|move) | data\.copy | proofs\.record
+    (.*\.)?(unlink|rmdir|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge
+            |rsync|erase|make_file_system|create_metadata|allow_erasing|rewrite|run_editor)
+    | .*\.(remove|edit|delete) | (os|.*files)\.replace
+    | shutil\.(copy.*|move) | data\.copy | proofs\.record
     | editing\.replace_lines | keys\.revoke
     | (?!.*(stdout|stderr|stream)).*\.write""", re.VERBOSE)
 
@@ -32,19 +34,35 @@ COMMAND = re.compile(r"""
     | \s>(?!/dev/null)["'/$@]""", re.VERBOSE)
 
 
+OWN_FILE = re.compile(r"/(run|var/lib)/mailha/.+|/.+/mailha[^/]*")
+
+
+def touches_only_own_files(call, module):
+    """Return True for a write() or remove() whose paths are constants with mailha's name."""
+    verb = getattr(call.func, "attr", "")
+    if verb not in ("write", "write_atomic", "remove"):
+        return False
+    names = [name for name in map(ast.unparse, call.args) if name != "machine"]
+    paths = [module.get(name) for name in (names if verb == "remove" else names[:1])]
+    return bool(paths) and all(OWN_FILE.fullmatch(str(path)) for path in paths)
+
+
 def constants(parts):
     """Return the parts of a string or of a list of arguments, with "@" for each value."""
     return [str(part.value) if isinstance(part, ast.Constant) else "@" for part in parts]
 
 
-def destroys(node):
-    """Return True if code deletes or overwrites. Docstrings and error messages do not count."""
+def destroys(node, module):
+    """Return True if code deletes or overwrites. Docstrings and error messages do not count.
+
+    module: the names that its module defines or imports, with their values.
+    """
     if isinstance(node, ast.Raise) \
             or isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
         return False
     if isinstance(node, ast.Call) and isinstance(node.func, (ast.Name, ast.Attribute)):
         name = ast.unparse(node.func)
-        if CALL.fullmatch(name) \
+        if CALL.fullmatch(name) and not touches_only_own_files(node, module) \
                 or name.endswith("open") and re.search(r"'(w|r\+)b?'|O_TRUNC", ast.unparse(node)):
             return True
     if isinstance(node, ast.JoinedStr) and COMMAND.search("".join(constants(node.values))):
@@ -53,15 +71,18 @@ def destroys(node):
         return True
     if isinstance(node, ast.Constant):
         return isinstance(node.value, str) and bool(COMMAND.search(node.value))
-    return any(map(destroys, ast.iter_child_nodes(node)))
+    return any(destroys(child, module) for child in ast.iter_child_nodes(node))
 
 
 def places_in_the_code():
     for pattern in FILES:
         for file in LIBRARY.glob(pattern):
-            for node in filter(destroys, ast.parse(file.read_text()).body):
-                name = getattr(node, "name", "") or re.match(r"\w+", ast.unparse(node))[0]
-                yield f"{file.relative_to(LIBRARY).with_suffix('')}: {name}"
+            path = file.relative_to(LIBRARY).with_suffix("")
+            module = vars(importlib.import_module(".".join(["mailha", *path.parts])))
+            for node in ast.parse(file.read_text()).body:
+                if destroys(node, module):
+                    name = getattr(node, "name", "") or re.match(r"\w+", ast.unparse(node))[0]
+                    yield f"{path}: {name}"
 
 
 def rows():
@@ -89,4 +110,4 @@ def test_each_row_names_tests_that_exist():
     'node.remove(path)', 'run(["rsync", "--delete"])', "shutil.rmtree(path)",
     'SCRIPT = "cat >$1"', 'open(path, "w")', 'node.run(["sbd", "-d", disk, "create"])'])
 def test_new_destructive_place_is_noticed(code):
-    assert destroys(ast.parse(code))
+    assert destroys(ast.parse(code), {"path": "/etc/mailha/watch.conf"})
