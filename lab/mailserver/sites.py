@@ -38,6 +38,10 @@ FOR_TOWN = Recipe("town", (
     "sudo", "nftables", "cron", "postfix", "dovecot-imapd", "dovecot-lmtpd", "dovecot-sieve",
     "opendkim", "redis-server", "memcached", "postsrsd", "xfsprogs"),
     before=_ARCHIVE, after=_AS_INSTALLED)
+# apt keeps mailha back unless the archive has what it newly recommends, and what that recommends.
+FOR_UPDATE = Recipe("update", (
+    *FOR_TOWN.packages, "python3-dnspython", "python3-spf", "python3-h2", "python3-httpx",
+    "python3-requests-toolbelt"), before=_ARCHIVE, after=_AS_INSTALLED)
 FOR_SCHOOL = Recipe("school", ("sudo", "cron", "exim4-daemon-light", "courier-imap"),
                     before=_ARCHIVE, after=_AS_INSTALLED)
 FOR_WATCHED_TOWN = Recipe("watched", (

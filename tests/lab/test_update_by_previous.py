@@ -6,23 +6,21 @@ import pytest
 from bare_machines import let_in, machines, set_up_unattended
 from journeys import healthy, messages_to, succeed, switch_over
 from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
-from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
+from mailserver.sites import FOR_UPDATE, PASSWORD, TOWN
 from test_journey_previous import ANNA, PREVIOUS_RELEASE
 from twonode import package
 from whole_sites import sh
 
 pytestmark = pytest.mark.slow
 
-# The pin lets Debian's archive supply what the package recommends, but no upgrades.
 OFFER = r"""mkdir /var/cache/offer; cd /var/cache/offer; mv /root/new.deb .
 { dpkg-deb --field new.deb; echo 'Filename: ./new.deb'; stat -c 'Size: %s' new.deb
   echo "SHA256: $(sha256sum new.deb | cut -d ' ' -f 1)"; } >Packages
-echo "deb [trusted=yes] file:$PWD ./" >/etc/apt/sources.list.d/offer.list
-printf 'Package: *\nPin: release o=Debian\nPin-Priority: 50\n' >/etc/apt/preferences.d/offer"""
+echo "deb [trusted=yes] file:$PWD ./" >/etc/apt/sources.list.d/offer.list"""
 
 
 def test_pair_updates_itself_and_loses_no_message(image):
-    with machines("up", lambda node, disk: None, disks={"mail": 256}, layers=(FOR_TOWN,)) as lab:
+    with machines("up", lambda node, disk: None, disks={"mail": 256}, layers=(FOR_UPDATE,)) as lab:
         for node in lab.plan.nodes:
             lab.install(node, package.ensure(lab.plan.suite, commit=PREVIOUS_RELEASE))
         sh(lab, "alice", TOWN)
