@@ -9,7 +9,7 @@ from manpages import roff
 
 from mailha.agent import loading
 from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Parameter
-from mailha.cli import main
+from mailha.cli import commands, main
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
 from mailha.fencing.metadata import option_syntax
 
@@ -26,7 +26,7 @@ def agent_of(page: str) -> Declared:
 def usage() -> List[str]:
     """Return the synopsis of each command and verb of mailha."""
     lines = []
-    for command in main.parser(main.COMMANDS)[1].values():
+    for command in main.parser(commands.COMMANDS)[1].values():
         for parser in command.subparsers_by_name.values() or [command]:
             syntax = parser.format_usage().partition(parser.prog)[2].replace("[-h]", "")
             lines.append(f'.SY "{roff.escape(parser.prog)}"')
