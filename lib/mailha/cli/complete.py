@@ -10,9 +10,9 @@ from mailha.cli import main
 from mailha.cluster import quorum
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
+from mailha.console.command_line import remainder
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.tasks.arguments import remainder
 
 DESCRIPTION = """\
 List the commands, verbs, options or nodes that complete the last word of a command line. bash runs

@@ -34,8 +34,3 @@ def add_product_option(parser: argparse.ArgumentParser, products: Sequence[Produ
                         choices=[product.agent.name for product in products],
                         help="the product that RESOURCE runs, one of %(choices)s; needed only if "
                              "there is no cluster and several products are installed")
-
-
-def remainder(words: Sequence[str]) -> list[str]:
-    """Return the value of an argument with nargs=REMAINDER, without the "--" before it."""
-    return list(words[1:] if words and words[0] == "--" else words)

@@ -11,6 +11,7 @@ import shutil
 from mailha.agent.values import Invalid
 from mailha.common import errors
 from mailha.console import questions
+from mailha.console.command_line import remainder
 from mailha.console.terminal import Terminal
 from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
@@ -21,7 +22,6 @@ from mailha.site.backup_target import TargetCheck
 from mailha.status.gather import View
 from mailha.steps import transitions
 from mailha.tasks import roles, task
-from mailha.tasks.arguments import remainder
 from mailha.tasks.backup.backup_result import BackupRecorder
 from mailha.tasks.backup.plan import Backup, BackupPlan, plan_backup
 
