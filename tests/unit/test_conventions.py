@@ -45,7 +45,7 @@ def test_no_task_is_imported_by_another_task_or_by_the_frame():
 
 
 def test_no_value_becomes_shell_text():
-    """mypy accepts a formatted string as a script."""
+    """mypy accepts a string in children.run(), and a formatted string as a script."""
     places = []
     for path, source in SOURCES.items():
         if path.parts[0] in ("steps", "tasks") or "mailha.pair" in source:
@@ -57,7 +57,7 @@ def lines_with_shell_text(source):
     for call in ast.walk(ast.parse(source)):
         if isinstance(call, ast.Call) and call.args:
             name, text = ast.unparse(call.func).split(".")[-1], call.args[0]
-            if name in ("script", "shell", "run_editor") \
+            if name in ("run", "attempt", "succeeds", "script", "shell", "run_editor") \
                     and isinstance(text, (ast.Constant, ast.JoinedStr)):
                 yield call.lineno
 

@@ -19,7 +19,8 @@ FILES = ("steps/*.py", "tasks/**/*.py", "pair/*.py", "site/*.py", "flow/*.py", "
 
 CALL = re.compile(r"""
     (.*\.)?(unlink|rmdir|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge
-            |rsync|erase|make_file_system|create_metadata|allow_erasing|rewrite|run_editor)
+            |rsync|erase|make_file_system|create_metadata|is_same_disk|allow_erasing|rewrite
+            |run_editor)
     | .*\.(remove|edit|delete) | (os|.*files)\.replace
     | shutil\.(copy.*|move) | data\.copy | proofs\.record
     | editing\.replace_lines | keys\.revoke
@@ -107,6 +108,8 @@ def test_each_row_names_tests_that_exist():
 
 
 @pytest.mark.parametrize("code", [
+    'node.run(f"cd /; rm -rf {path}")', 'node.run(f"cat >{path}")',
+    'node.run(f"sbd -d {disk} create")',
     'node.remove(path)', 'run(["rsync", "--delete"])', "shutil.rmtree(path)",
     'SCRIPT = "cat >$1"', 'open(path, "w")', 'node.run(["sbd", "-d", disk, "create"])'])
 def test_new_destructive_place_is_noticed(code):
