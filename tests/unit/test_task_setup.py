@@ -96,6 +96,15 @@ def test_setup_is_continued_after_each_step():
         assert (pair.alice.boots, pair.bob.boots) == (0, 1)
 
 
+def test_guards_are_not_reported_as_missing_after_setup():
+    """After a change without a reload, systemd 257 has NeedDaemonReload=yes for every unit."""
+    pair = two_machines("reset.alice: no\n")
+    pair.run(SETUP)
+    assert_is_complete(pair)
+    commands = [" ".join(ran.argv) for ran in pair.alice.children.ran if "systemctl" in ran.argv]
+    assert [line for line in commands if "-reload" in line][-1] == "systemctl daemon-reload"
+
+
 def test_dry_run_leaves_the_single_server():
     pair = two_machines()
     result = pair.run(f"{SETUP} --dry-run")

@@ -407,3 +407,5 @@ def _remove_unit(node: Node) -> None:
     node.run(["sync", DIRECTORY])
     node.run(["systemctl", "disable", "--quiet", "--no-reload", UNIT])
     node.remove(UNIT_FILE)
+    # After "disable", systemd 257 reports every unit as outdated, so no guard would count.
+    units.reload(node)
