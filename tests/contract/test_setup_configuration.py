@@ -304,8 +304,8 @@ def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
 def test_ipv6_address_follows_and_never_restarts_the_mail_server(machine, server, mirror):
     site, cib = serving(machine, server, mirror)
     patch = Patch(old=OF_OLD)
-    patch.companion(addresses.new_ipv6("six", "2001:db8::7", 64, "").resource)
-    render.tie_address6(patch, site, "six")
+    patch.companion(addresses.new_additional("six", "2001:db8::7", 64, "").resource)
+    render.tie_address(patch, site, "six")
     cib = patched(machine, cib, patch)
     after = read_back(cib, site.contents)
     assert (after.ip, after.ip6) == (site.ip, "2001:db8::7")

@@ -56,6 +56,7 @@ class Contents(NamedTuple):
     server: the agent for the mail server, or "" if mailha has none for it.
     address: the floating address.
     address6: the floating IPv6 address, or "".
+    more_addresses: all other floating addresses, of both families.
     nodes: the names of both nodes.
 
     units: the units that the site starts.
@@ -94,11 +95,20 @@ class Contents(NamedTuple):
     local: Mapping[str, Sequence[str]] = {}
     address6: str = ""
     mount_options: Mapping[str, str] = {}
+    more_addresses: Sequence[str] = ()
 
     @property
     def floating(self) -> list[str]:
         """The floating addresses."""
-        return [address for address in (self.address, self.address6) if address]
+        return list(filter(None, (self.address, self.address6, *self.more_addresses)))
+
+    def listen_addresses(self, resource: str = "") -> set[str]:
+        """Return the addresses on which the units listen: all units, or those of one resource."""
+        sockets: list[str] = []
+        for unit in self.units:
+            if resource in ("", self.guarded.get(unit.name)):
+                sockets += unit.listens
+        return {socket.rpartition(":")[0].strip("[]") for socket in sockets} - {""}
 
     def of_part(self, part: str) -> list[SiteUnit]:
         """Return the units that the resource of one part starts."""
@@ -111,7 +121,7 @@ class Contents(NamedTuple):
     def to_json(self) -> str:
         """Return the text of FILE."""
         members = {**self._asdict(), "units": [unit._asdict() for unit in self.units]}
-        for key in ("address6", "mount_options"):
+        for key in ("address6", "mount_options", "more_addresses"):
             # `mailha check` compares this text between the nodes, and a node with an earlier
             # release does not write the key.
             if not members[key]:

@@ -73,14 +73,15 @@ def new_ipv4(group: str, ip: str, prefix: int, card: str) -> FloatingAddress:
     return FloatingAddress(_new_resource(f"{group}_ip", ip, prefix, card), is_required=True)
 
 
-def new_ipv6(name: str, ip: str, prefix: int, card: str) -> FloatingAddress:
-    """Return an additional IPv6 address.
+def new_additional(name: str, ip: str, prefix: int, card: str) -> FloatingAddress:
+    """Return an address in addition to the main one.
 
-    The address is marked as deprecated. Otherwise the kernel would use it as the source address
+    An IPv6 address is marked as deprecated. Otherwise the kernel would use it as the source address
     for all of the node's connections, and a switchover would cut them.
     """
     resource = _new_resource(name, ip, prefix, card)
-    resource.parameters["preferred_lft"] = "0"
+    if ":" in ip:
+        resource.parameters["preferred_lft"] = "0"
     return FloatingAddress(resource, is_required=False)
 
 
@@ -113,13 +114,11 @@ def ip_of(resource: Resource) -> str:
 
 
 def of_site(members: Sequence[Resource]) -> list[Resource]:
-    """Return a site's main address, which is IPv4 if possible, and one more for IPv6 if it exists.
+    """Return a site's addresses. The first is the main one, which is IPv4 if possible.
 
     members: the resources that move with the mail server, those of its own group first.
     """
-    candidates = sorted(filter(is_address, members), key=_is_ipv6)
-    additional = [resource for resource in candidates[1:] if _is_ipv6(resource)]
-    return candidates[:1] + additional[:1]
+    return sorted(filter(is_address, members), key=_is_ipv6)
 
 
 def _is_ipv6(resource: Resource) -> bool:

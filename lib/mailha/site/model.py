@@ -10,7 +10,7 @@ from typing import Any, Collection, NamedTuple
 
 from mailha.cluster import cib, mirrors
 from mailha.cluster.cib import Cib, Resource, all_resources
-from mailha.cluster.constraints import on_same_node
+from mailha.cluster.constraints import needed_by, on_same_node
 from mailha.cluster.devices import uses_watchdog
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
@@ -103,8 +103,21 @@ class Site:
 
     @property
     def address6(self) -> FloatingAddress | None:
-        """The additional IPv6 address."""
-        return next((address for address in self.addresses[1:] if ":" in address.ip), None)
+        """The IPv6 counterpart of the main address."""
+        for address in self.addresses[1:]:
+            if ":" in address.ip and canonical(address.ip) not in self.contents.more_addresses:
+                return address
+        return None
+
+    @property
+    def more_addresses(self) -> list[FloatingAddress]:
+        """The addresses other than `address` and `address6`."""
+        return [address for address in self.addresses[1:] if address is not self.address6]
+
+    @property
+    def ips(self) -> list[str]:
+        """All floating addresses in canonical form, the main one first."""
+        return [canonical(address.ip) for address in self.addresses]
 
     @property
     def ip(self) -> str:
@@ -127,7 +140,13 @@ class Site:
         # The plan of a move stores this text, so its keys never change.
         del members["addresses"]
         members["address"] = asdict(self.address.resource)
-        members["address6"] = asdict(self.address6.resource) if self.address6 else None
+        members["address6"] = None
+        for address in self.addresses[1:]:
+            if address is self.address6 and not address.is_required:
+                members["address6"] = asdict(address.resource)
+            else:
+                entry = {"resource": asdict(address.resource), "is_required": address.is_required}
+                members.setdefault("more_addresses", []).append(entry)
         members["contents"] = self.contents.to_json()
         return json.dumps(members)
 
@@ -138,6 +157,8 @@ class Site:
         floating = [FloatingAddress(Primitive(**members.pop("address")), is_required=True)]
         if address6 := members.pop("address6", None):
             floating.append(FloatingAddress(Primitive(**address6), is_required=False))
+        for entry in members.pop("more_addresses", ()):
+            floating.append(FloatingAddress(Primitive(**entry["resource"]), entry["is_required"]))
         members["addresses"] = tuple(floating)
         for name in ("database", "mta"):
             if members.get(name):
@@ -208,12 +229,13 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
     mta = next(filter(is_mta, all_resources(running)), None)
     sync = _first_resource(running, SYNC)
     watchdog, sbd_disk = watchdog_of(running)
+    required = needed_by(running, [server.identifier, floating[0].identifier])
     return Site(
         title=product.name if product else "the mail server",
         nodes=nodes,
         active="",
         addresses=tuple(
-            FloatingAddress(_to_primitive(resource), is_required=resource is floating[0])
+            FloatingAddress(_to_primitive(resource), is_required=resource.identifier in required)
             for resource in floating
         ),
         volumes=_volumes(mounts, listed),

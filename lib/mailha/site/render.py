@@ -80,6 +80,11 @@ def start_order(site: Site) -> list[Primitive]:
     return resources
 
 
+def optional_addresses(site: Site) -> list[Primitive]:
+    """Return the addresses that no service binds. Their failure does not move the mail."""
+    return [address.resource for address in site.addresses if not address.is_required]
+
+
 # Whole configurations
 
 
@@ -105,6 +110,10 @@ def new_pair(site: Site, *, old: bool) -> Patch:
         add_database(patch, site)
     if site.mta:
         add_mta(patch, site)
+    for address in optional_addresses(site):
+        patch.companion(address)
+        tie_address(patch, site, address.name)
+        patch.order(address.name, site.contents.resource(SERVICES), "Optional")
     _add_jobs(patch, site)
     if site.mirror:
         _add_mirror(patch, group, site.mirror)
@@ -163,12 +172,15 @@ def add_mta(patch: Patch, site: Site) -> None:
     """Add the MTA. It keeps accepting mail while only the mail server is restarted."""
     assert site.mta is not None
     patch.primitive(site.mta)
-    patch.follow(site.mta.name, site.address.name)
+    for address in site.addresses:
+        # A hand-made pair may have an address for its database, which the MTA does not need.
+        if address is site.address or address.is_required and address.ip in site.contents.floating:
+            patch.follow(site.mta.name, address.name)
     patch.order(site.server[-1].name, site.mta.name, "Optional")
 
 
-def tie_address6(patch: Patch, site: Site, name: str) -> None:
-    """Tie the IPv6 address to the floating address. Adding it to the group would restart mail."""
+def tie_address(patch: Patch, site: Site, name: str) -> None:
+    """Tie an additional address to the main one. Adding it to the group would restart mail."""
     patch.follow(name, site.address.name)
     if site.mta:
         patch.order(name, site.mta.name, "Optional")
@@ -180,6 +192,10 @@ def add_database(patch: Patch, site: Site) -> None:
     patch.companion(site.database)
     patch.follow(site.database.name, site.contents.resource("mounts"))
     patch.order(site.database.name, site.contents.resource(SERVICES), "Optional")
+    bound = site.contents.listen_addresses(site.database.name)
+    for address in site.addresses:
+        if address.ip in bound:
+            patch.order(address.name, site.database.name)
 
 
 def first_start(patch: Patch, site: Site, until: str) -> None:

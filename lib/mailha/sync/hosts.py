@@ -56,7 +56,7 @@ class _Redirection:
     """Decides in which lines the floating address replaces this node's own address."""
 
     def __init__(self, machine: Machine, contents: Contents, of_peer: Iterable[str]) -> None:
-        self.addresses = _fixed_addresses(machine)
+        self.addresses = _fixed_addresses(machine).difference(contents.more_addresses)
         self._contents = contents
         self._link_names = _link_names(machine)
         self._of_peer: set[tuple[str, str]] = set()

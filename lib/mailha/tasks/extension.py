@@ -90,7 +90,9 @@ def _initial_contents(pair: Pair, running: Cib) -> Contents:
     server = in_cluster(running)[site.server[-1].name].agent.name
     text = pair.active.read(companions.ONE_NODE_FILE) or ""
     stays = text_files.parse_list(text_files.decode(os.fsencode(text)))
-    return Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
+    more = [ip for ip in site.ips[1:] if ip != site.ip6]
+    listed = Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
+    return listed._replace(more_addresses=more)
 
 
 def _mark_cluster_units(site_survey: SiteSurvey, running: Cib, before: Contents) -> None:

@@ -215,7 +215,7 @@ class WatchdogQuestions:
 
     def _validate_witness(self, text: str) -> str:
         """Return the problem with the address of the witness, "" if there is none."""
-        own = {self._site.ip, "::1"}
+        own = {*self._site.ips, "::1"}
         for node in self._nodes:
             own.update(str(card.interface.ip) for card in corosync.cards(node))
         for node in self._nodes:

@@ -21,8 +21,9 @@ from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY
 from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.postfix.settings import MAIN_CF
+from mailha.services import contents
 from mailha.site import address_files, closed_ports, render, survey
-from mailha.site.addresses import FloatingAddress, ip_of, is_address, new_ipv6
+from mailha.site.addresses import FloatingAddress, ip_of, is_address, new_additional
 from mailha.site.model import Pair
 from mailha.site.patch import Patch
 from mailha.steps import cluster, transitions, units
@@ -195,7 +196,7 @@ def _correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
         editing.rewrite(machine, path, text)
     if machine.files.exists(closed_ports.LOADED):
         with contextlib.suppress(errors.MailhaError):  # `mailha check` reports the open ports
-            closed_ports.load(machine, [*old, *filter(None, (ip, ip6))])
+            closed_ports.load(machine, [*old, *contents.read(machine).floating])
     return list(texts)
 
 
@@ -317,8 +318,8 @@ class AddAddress6(Step):
         patch = Patch(old=cluster.is_old_pacemaker(self.node))
         if not cluster.has_element(self.node, self._name):
             network = find_network(self._pair.nodes, self._ip)
-            patch.companion(new_ipv6(self._name, self._ip, *network).resource)
-        render.tie_address6(patch, self._pair.site, self._name)
+            patch.companion(new_additional(self._name, self._ip, *network).resource)
+        render.tie_address(patch, self._pair.site, self._name)
         cluster.require_harmless(self.node, patch, [self._name])
         Cluster(self.node).modify(str(patch))
         transitions.wait_for(self.node, [self._name])

@@ -77,7 +77,7 @@ def is_cluster_host(pair: Pair, host: str) -> bool:
     names = {host.lower()}
     for line in pair.active.run(lookup, accept=(0, *_UNRESOLVED)).splitlines():
         names.add(line.split()[0])
-    local_names = {pair.site.ip, pair.site.ip6, "localhost", "::1", "::", "0.0.0.0"}
+    local_names = {*pair.site.ips, "localhost", "::1", "::", "0.0.0.0"}
     for node in pair.nodes:
         local_names.add(node.name.lower())
         interfaces = node.run(["ip", "-oneline", "address", "show"])

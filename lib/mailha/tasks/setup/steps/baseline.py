@@ -68,7 +68,7 @@ class Baseline(Uncommitted):
             listed=self.site.contents.to_json(),
             timeout=configuration.SCAN_TIMEOUT,
         )
-        allowed = [self.site.ip, *program_settings.fixed_addresses(self.pair)]
+        allowed = [*self.site.ips, *program_settings.fixed_addresses(self.pair)]
         for node in self.pair.nodes:
             allowed += _name_servers(node)
         self._findings.allowed = allowed + servers

@@ -27,7 +27,7 @@ def fixed_addresses(pair: Pair) -> list[str]:
     addresses = []
     for node in pair.nodes:
         addresses += [str(card.interface.ip) for card in corosync.cards(node)]
-    return [address for address in addresses if address != pair.site.ip]
+    return [address for address in addresses if address not in pair.site.ips]
 
 
 def configure(pair: Pair, rows: Sequence[Program]) -> str:

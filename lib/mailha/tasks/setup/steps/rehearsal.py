@@ -61,6 +61,10 @@ def queues(site: Site) -> list[str]:
     return patterns
 
 
+def _resources(site: Site) -> list[Primitive]:
+    return [*render.optional_addresses(site), *render.start_order(site)]
+
+
 def require_lockout(node: Node, peer: Node, address: str) -> None:
     """Raise errors.Failed unless systemd can cut a unit off the network.
 
@@ -119,7 +123,7 @@ class Rehearse(Uncommitted):
         self._findings.starts.append(begin)
         self._record()
         lock_out(self.node, self.site.contents, self._findings.allowed)
-        for resource in render.start_order(self.site):
+        for resource in _resources(self.site):
             self._start(resource, begin)
         require_listeners(self.node, self.site.contents, begin)
         self._require_ports()
@@ -361,7 +365,7 @@ def require_listeners(node: Node, listed: Contents, since: int = 0) -> None:
 def end(node: Node, site: Site) -> None:
     """Stop a rehearsal on a node, if there is one. Raises errors.Failed."""
     if node.exists(REHEARSAL):
-        for resource in reversed(render.start_order(site)):
+        for resource in reversed(_resources(site)):
             call_agent(node, resource, "stop")
         # A local connection may have started a unit through its socket.
         units.stop(node, site.contents.guarded)
