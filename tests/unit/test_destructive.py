@@ -14,7 +14,7 @@ import pytest
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 LIBRARY = CHECKOUT / "lib/mailha"
-FILES = ("steps/*.py", "tasks/**/*.py", "pair/*.py", "site/*.py", "flow/*.py", "status/*.py",
+FILES = ("steps/*.py", "tasks/**/*.py", "pair/*.py", "site/**/*.py", "flow/*.py", "status/*.py",
          "cli/*.py", "agent/install.py")
 
 CALL = re.compile(r"""

@@ -35,6 +35,15 @@ def test_lock_of_the_cluster_is_removed(machine, path):
     assert not os.path.exists(machine.root + path)
 
 
+@pytest.mark.parametrize("name, content, is_removed", [
+    ("dovecot-uidlist.lock", "14:0f3a9c2d71be", True), ("dovecot-uidlist.lock", "", True),
+    ("composer.lock", "", False), ("dovecot.lock", "From anna\n", False)])
+def test_lock_in_a_container_is_known_by_name_and_content(machine, name, content, is_removed):
+    path = write(machine, f"{INBOX}/{name}", content)
+    locks.remove_stale(machine, ["/mail"], 1, of_any_host=True)
+    assert os.path.exists(machine.root + path) != is_removed
+
+
 @pytest.mark.parametrize("path, content", [
     (f"{INBOX}/dovecot-uidlist.lock", "3095:alice"),       # doveadm, which may still be running
     (f"{INBOX}/dovecot-uidlist.lock", ""),

@@ -2,7 +2,8 @@
 """Report each port of the site that one node's firewall closes and the other leaves open.
 
 A failover would expose a private service, or lock clients out. The rule is silent about ports on
-which nothing listens, and about a node whose release does not report its ports.
+which nothing listens, and about a node whose release does not report its ports. It also leaves
+out the ports of a mail server in Docker, which opens them on whichever node it runs.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from mailha.node import firewall
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.site import closed_ports, observation
+from mailha.site.docker import engine
 
 
 @dataclass
@@ -37,7 +39,8 @@ class PortFacts:
 
 def collect(machine: Machine, site: Contents, *, is_active: bool) -> PortFacts:
     """Return the facts of this node. A standby counts with the table that it would load."""
-    facts = PortFacts(sorted(observation.public_ports(site).union(observation.STANDARD_PORTS)))
+    ports = observation.public_ports(site).union(observation.STANDARD_PORTS)
+    facts = PortFacts(sorted(ports - engine.public_ports(site)))
     try:
         facts.listening = sorted({listener.port for listener in machine.sockets.listeners()
                                   if listener.port in facts.tested

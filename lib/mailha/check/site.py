@@ -26,6 +26,7 @@ from mailha.products.catalog import in_cluster
 from mailha.services import contents, records
 from mailha.services.contents import MOUNTS_AGENT, SERVICES
 from mailha.site import messages, originals, survey, unit_guards
+from mailha.site.docker import engine, limits
 from mailha.sync import node_identity
 
 MAX_LATE_FILES = 3
@@ -42,6 +43,7 @@ class SiteFacts:
     gone: units that are in contents.FILE, but have been removed or masked.
     bound: services that listen on one of this node's fixed addresses.
     late_files: files that were written to *.before-mailha after the move, messages first.
+    docker: what setup would refuse in Docker, each with its remedy.
     """
 
     digest: str = ""
@@ -52,6 +54,7 @@ class SiteFacts:
     gone: list[str] = field(default_factory=list)
     bound: list[str] = field(default_factory=list)
     late_files: list[str] = field(default_factory=list)
+    docker: dict[str, str] = field(default_factory=dict)
 
 
 def has_site(cib: Cib) -> bool:
@@ -93,6 +96,8 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
     facts.bound = [f"{unit.name} listens on {socket}" for unit in inventory.units
                    for socket in unit.listens
                    if socket.rpartition(":")[0].strip("[]") in local_addresses]
+    if engine.is_mail_server(site) and engine.is_running(machine):
+        facts.docker = dict(limits.problems(machine, site.to_json()))
     return facts
 
 
@@ -144,6 +149,9 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
                           f"{report.bound[0]}, an address that only {node} has",
                           "Clients use the floating address, and after a failover the service "
                           "does not start.", "configure it to listen on all addresses", node)
+        for problem, remedy in report.docker.items():
+            yield Finding(catalog.SITE_DOCKER, WARNING, f"on {node}, {problem}",
+                          "After a failover, a container or its data may be missing.", remedy, node)
         if report.unguarded:
             yield Finding(catalog.SITE_UNGUARDED, WARNING,
                           f"{join_names(report.unguarded)} can be started on "

@@ -138,6 +138,7 @@ SITE_DATA = Kind("site-data", OWN, effects.PARTIAL_SITE)
 SITE_FILE = Kind("site-file", OWN, effects.NO_EFFECT)
 SITE_OLD_COPY = Kind("site-old-copy", OWN, effects.NO_EFFECT)
 SITE_ADDRESS = Kind("site-address", OWN, effects.PARTIAL_SITE)
+SITE_DOCKER = Kind("site-docker", OWN, effects.PARTIAL_SITE)
 SITE_UNGUARDED = Kind("site-unguarded", OWN, effects.PARTIAL_SITE)
 
 # Accounts and logins

@@ -29,12 +29,14 @@ class OpenPort(NamedTuple):
     smtpd: None if the server is not Postfix.
     is_restricted: True if a client needs a proxy or a certificate. The probe does not connect to
         such a port, because the server would log an error.
+    may_be_forwarded: True if it may lead to a container, which cannot answer the loopback address.
     """
 
     address: str
     number: int
     smtpd: SmtpdService | None = None
     is_restricted: bool = False
+    may_be_forwarded: bool = False
 
     def __str__(self) -> str:
         return sockets.describe((self.address, self.number))
@@ -48,14 +50,15 @@ class OpenPort(NamedTuple):
     def shake_hands(self, *, start_tls: bool, server_name: str = "") -> Handshake:
         """Read the banner, and the certificate if the session uses TLS."""
         # fail2ban can count sessions without a login, but ignores the loopback address.
+        loopback = "::1" if ":" in self.address else "127.0.0.1"
         return handshake.run(
             self.address, self.number, handshake.SMTP if self.smtpd else PROTOCOLS[self.number],
             timeout=TIMEOUT, is_tls_first=self.is_tls_first, start_tls=start_tls,
-            server_name=server_name, source="::1" if ":" in self.address else "127.0.0.1")
+            server_name=server_name, source="" if self.may_be_forwarded else loopback)
 
 
 def find(machine: Machine, addresses: Sequence[str],
-         instances: Sequence[PostfixInstance]) -> list[OpenPort]:
+         instances: Sequence[PostfixInstance], *, has_containers: bool = False) -> list[OpenPort]:
     """Return the standard ports and Postfix's ports that are open. Raises errors.Failed."""
     listeners, local = machine.sockets.listeners(), machine.sockets.local_addresses()
     try:
@@ -73,7 +76,8 @@ def find(machine: Machine, addresses: Sequence[str],
             service = services.get(number)
             is_restricted = number in proxied if service is None \
                 else service.expects_proxy or service.is_enabled("smtpd_tls_req_ccert")
-            ports.append(OpenPort(address, number, service, is_restricted))
+            ports.append(OpenPort(address, number, service, is_restricted,
+                                  has_containers and service is None))
     return ports
 
 

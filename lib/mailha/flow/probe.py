@@ -28,6 +28,7 @@ from mailha.products.postfix import listeners, postqueue
 from mailha.products.postfix.instances import PostfixInstance
 from mailha.services import contents
 from mailha.site import watch_settings
+from mailha.site.docker import engine, health
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
 
@@ -110,6 +111,7 @@ class _Probe:
         current.refused = {name: time for name, time in current.refused.items()
                            if not by_hand and abs(current.time - time) < RETRY_DELAY}
         self._attempts = Attempts(current, by_hand)
+        self._site = _read_site(machine)
         self._ports: list[OpenPort] = []
         self._executor = ThreadPoolExecutor(32)
         self._optional: dict[Future[None], Outcome | None] = {}
@@ -125,7 +127,8 @@ class _Probe:
             instances = []
             tests.append(Outcome(TABLE, "main.cf", WARNING, "Postfix's configuration cannot be "
                                  f"read ({error.reason})", "'postfix check' shows the error"))
-        self._ports = ports.find(machine, self._service.addresses, instances)
+        self._ports = ports.find(machine, self._service.addresses, instances,
+                                 has_containers=engine.is_mail_server(self._site))
         self._start_outside_tests()
         self._start_address_tests()
         if self._by_hand or certificates.is_due(self._result):
@@ -146,7 +149,9 @@ class _Probe:
                        key=lambda test: (KINDS.index(test.kind), test.target))
         for outcome in tests:
             outcome.text = errors.one_line(outcome.text)
-        _improve_remedies(self._machine, tests)
+        _improve_remedies(self._site.units, tests)
+        if engine.is_mail_server(self._site):
+            _name_containers(self._machine, self._site, tests)
         return json.dumps(asdict(replace(
             current, time=self._machine.clock.wall(), tests=tests,
             attempts=dict(current.attempts), last_sent=dict(current.last_sent)))).encode()
@@ -322,6 +327,8 @@ class _Probe:
     def _must_listen(self) -> bool:
         """Return True if port 25 is meant to be open. An MTA may serve only local programs."""
         machine = self._machine
+        if SMTP_PORT in engine.mail_ports(self._site):
+            return True
         if any(listener.port == SMTP_PORT for listener in machine.sockets.listeners()):
             return False
         if not self._service.has_mta and not postfix.starts_at_boot(machine):
@@ -344,12 +351,28 @@ class _Probe:
             "nodes; then: mailha status --probe"
 
 
-def _improve_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
-    """Improve the remedies: name the unit of a dead service, and the likely cause of a refusal."""
+def _read_site(machine: Machine) -> contents.Contents:
     try:
-        units = contents.read(machine).units
+        return contents.read(machine)
     except errors.MailhaError:
-        units = ()
+        return contents.Contents()
+
+
+def _name_containers(machine: Machine, site: contents.Contents, tests: Sequence[Outcome]) -> None:
+    """Add the dead and hung containers to each critical outcome."""
+    failed = [test for test in tests if test.state == CRITICAL]
+    if not failed:
+        return
+    history = health.ContainerHistory(machine)
+    # There is no time for more banners, so the monitor's findings stand in for them.
+    faults = [fault.text for fault in health.find_faults(machine, site, history, 0.0)]
+    for test in failed:
+        test.text = "; ".join(dict.fromkeys([test.text, *faults, *history.since]))
+        test.remedy = "see 'docker ps --all' and 'docker logs NAME'"
+
+
+def _improve_remedies(units: Sequence[contents.SiteUnit], tests: Sequence[Outcome]) -> None:
+    """Improve the remedies: name the unit of a dead service, and the likely cause of a refusal."""
     causes = [test for test in tests if test.has_failed and test.kind in (FILTER, POLICY, TABLE)]
     for cause in causes:
         kind, _, _ = cause.target.removeprefix("proxy:").partition(":")

@@ -42,7 +42,11 @@ down for two minutes. Pacemaker then restarts the resource or fails over.
 stop stops the units, and all other units in their packages. Processes that are still running after
 90 seconds are killed.
 
-The agent does not connect to a service, so it does not notice one that hangs.</longdesc>
+The agent does not connect to a service, so it does not notice one that hangs.
+
+If Docker is the mail server, the mailserver part also watches the containers. It restarts one that
+has been stopped for a minute, or has sent no banner for two. Its stop succeeds only when no
+container has a process.</longdesc>
 <shortdesc lang="en">Runs the services or the jobs of a mail site</shortdesc>
 <parameters>
 <parameter name="part" required="0" unique-group="part">

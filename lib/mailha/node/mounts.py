@@ -12,7 +12,7 @@ that its caller considers safe to access.
 
 from __future__ import annotations
 
-from typing import Iterator, NamedTuple
+from typing import Collection, Iterator, NamedTuple
 
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -116,6 +116,11 @@ class MountTable:
     def points(self) -> frozenset[str]:
         """Return all mount points."""
         return frozenset(self._lines)
+
+    def without(self, points: Collection[str]) -> MountTable:
+        """Return a table that lacks the mounts at these mount points."""
+        kept = [b"\n".join(lines) for point, lines in self._lines.items() if point not in points]
+        return MountTable(b"\n".join(kept))
 
     def at(self, path: str) -> list[Mount]:
         """Return all mounts at exactly this path, including those hidden by a later mount.

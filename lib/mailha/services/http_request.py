@@ -16,7 +16,7 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import ClientSocket, ConnectionFailed, Endpoint, describe
 
 MAX_RESPONSE_SIZE = 1 << 18
-"""The size limit in bytes. The longest response that an agent expects is about 1,200 bytes."""
+"""The usual size limit in bytes. A mail server's longest response is about 1,200 bytes."""
 
 MAX_HEADERS = 100
 
@@ -29,11 +29,12 @@ class InvalidHttpResponse(errors.Failed):
 
 
 def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, headers: str = "",
-         content: bytes = b"") -> tuple[int, bytes]:
+         content: bytes = b"", limit: int = MAX_RESPONSE_SIZE) -> tuple[int, bytes]:
     """Send a request such as "GET /state", and return the status and body of the response.
 
     headers: additional header lines, each ending with CRLF.
     timeout: the timeout for the whole exchange, in seconds.
+    limit: the maximum size of the response, in bytes.
 
     Raises ConnectionFailed or InvalidHttpResponse.
     """
@@ -51,7 +52,7 @@ def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, 
     with machine.sockets.connect(endpoint, time_left()) as connection:
         connection.send(head.encode("ascii") + content, time_left())
         try:
-            return _parse(io.BufferedReader(_ResponseStream(connection, time_left)))
+            return _parse(io.BufferedReader(_ResponseStream(connection, time_left, limit)), limit)
         except EOFError:
             raise ConnectionFailed(f"{describe(endpoint)} closed the connection before the "
                                    "response was complete", "closed") from None
@@ -59,7 +60,7 @@ def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, 
             raise InvalidHttpResponse() from None
 
 
-def _parse(stream: io.BufferedReader) -> tuple[int, bytes]:
+def _parse(stream: io.BufferedReader, limit: int) -> tuple[int, bytes]:
     """Return the status and the body. Raises EOFError, ValueError or InvalidHttpResponse."""
     status = 100
     while status == 100:        # "Continue" precedes the final response
@@ -72,11 +73,11 @@ def _parse(stream: io.BufferedReader) -> tuple[int, bytes]:
     if headers.get(b"transfer-encoding") == b"chunked":     # RFC 9112, section 7.1
         body = b""
         while size := int(_read_line(stream).partition(b";")[0], 16):
-            body += _read_exactly(stream, size)
+            body += _read_exactly(stream, size, limit)
             _read_line(stream)
         return status, body
     length = headers.get(b"content-length", b"")
-    return status, _read_exactly(stream, int(length)) if length.isdigit() else stream.read()
+    return status, _read_exactly(stream, int(length), limit) if length.isdigit() else stream.read()
 
 
 def _read_headers(stream: io.BufferedReader) -> dict[bytes, bytes]:
@@ -98,8 +99,8 @@ def _read_line(stream: io.BufferedReader) -> bytes:
     return line.rstrip(b"\r\n")
 
 
-def _read_exactly(stream: io.BufferedReader, size: int) -> bytes:
-    if not 0 <= size <= MAX_RESPONSE_SIZE:
+def _read_exactly(stream: io.BufferedReader, size: int, limit: int) -> bytes:
+    if not 0 <= size <= limit:
         raise InvalidHttpResponse()
     data = stream.read(size)
     if len(data) < size:
@@ -108,9 +109,11 @@ def _read_exactly(stream: io.BufferedReader, size: int) -> bytes:
 
 
 class _ResponseStream(io.RawIOBase):
-    """Reads from a connection, and enforces a deadline and MAX_RESPONSE_SIZE."""
+    """Reads from a connection, and enforces a deadline and a size limit."""
 
-    def __init__(self, connection: ClientSocket, time_left: Callable[[], float]) -> None:
+    def __init__(self, connection: ClientSocket, time_left: Callable[[], float], limit: int
+                 ) -> None:
+        self._limit = limit
         self._connection = connection
         self._time_left = time_left
         self._size = 0
@@ -121,7 +124,7 @@ class _ResponseStream(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         received = self._connection.receive(len(buffer), self._time_left())
         self._size += len(received)
-        if self._size > MAX_RESPONSE_SIZE:
+        if self._size > self._limit:
             raise InvalidHttpResponse()
         buffer[:len(received)] = received
         return len(received)

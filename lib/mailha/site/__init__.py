@@ -16,6 +16,7 @@ source_mounts       the bind mounts and mount options of the site's directories 
 originals           those directories after the move, as *.before-mailha
 mounts_agent        ocf:mailha:site-mounts
 services_agent      ocf:mailha:site-services
+docker/             a mail server in Docker
 unit_guards         the systemd drop-ins that keep the site's units from starting on the standby
 devices             a fencing device, and the parameters of its agent
 disks               the layers below a mail disk, and their sizes

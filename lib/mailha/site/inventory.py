@@ -21,6 +21,7 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.services import contents, guards
 from mailha.site import machine_services, units, used_paths
+from mailha.site.docker import engine, storage
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.places import (ALWAYS_MOVING, PARENTS, SitePaths, has_users, is_volume, is_within,
                                 matches, read_text, topmost)
@@ -51,7 +52,7 @@ class Inventory:
     excluded, owned, packages: see Contents.
     reassigned: the source packages that are assigned to the machine.
     strays: listeners that no unit has started, so that they would be missing after a failover.
-    containers: the running containers.
+    containers: the running containers that do not move.
     selinux: True if SELinux is enforcing.
     both: the services that logins need. They run on both nodes, with the site's settings.
     used: the directories that move only because a file of the site names them.
@@ -92,7 +93,8 @@ class Inventory:
 
 def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit], *,
             stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = (),
-            taken: Sequence[str] = (), system_users: bool = False) -> Inventory:
+            taken: Sequence[str] = (), system_users: bool = False, with_docker: bool = False
+            ) -> Inventory:
     """Return the inventory of this machine.
 
     all_units: all units on the machine.
@@ -101,12 +103,13 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     moves: additional directories that move.
     taken: directories that the cluster already mounts.
     system_users: True if the mail users are system accounts.
+    with_docker: True if Docker is the mail server.
 
     Raises errors.Failed.
     """
     result = Inventory(selinux=read_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
     _classify_units(machine, database, all_units, result, stays, both)
-    table = mounts.mounts(machine)
+    table = storage.machine_mounts(machine) if with_docker else mounts.mounts(machine)
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
                              in (mounts.NFS, mounts.NETWORK, mounts.CLUSTER)
                              and not is_within(mount.mount_point, ["/run", "/proc", "/root"])})
@@ -120,6 +123,11 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
         raise errors.Failed(f"cannot read {error.filename}: {error.strerror}") from None
     if not system_users and not has_users(machine, administrators(machine)):
         places.directories = [path for path in places.directories if path != "/home"]
+    if with_docker and engine.is_running(machine):
+        needed = storage.ContainerPaths(machine, database)
+        moves = [*moves, *(path for path in needed.directories if not is_within(path, result.kept))]
+        places.files += [path for path in needed.files
+                         if not is_within(path, [*taken, *places.files])]
     written = [path for path in _written_directories(machine, result.units)
                if not is_within(path, [*_NO_DATA, *taken, *result.kept])
                and path not in PARENTS | ALWAYS_MOVING and database.kinds(path) <= {SITE}]
@@ -139,8 +147,13 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
                      and not is_within(mount.mount_point, result.kept)]
     result.volumes = sorted({mount.mount_point for mount in nested_mounts if is_volume(mount)})
     result.kept += topmost(mount.mount_point for mount in nested_mounts if not is_volume(mount))
+    if with_docker:
+        result.packages += [package.name for package in database.docker_packages()]
     _classify_configuration(database, result)
     _find_containers_and_strays(machine, result)
+    if with_docker:
+        moving = {identifier[:12] for identifier, _ in engine.processes(machine)}
+        result.containers = [name for name in result.containers if name not in moving]
     result.behind += [*pinned, *used_paths.left_behind(
         machine, [*result.directories, *result.files, *taken, *result.missing])]
     result.minor = _minor_directories(machine, database, result)

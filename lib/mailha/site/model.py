@@ -26,6 +26,7 @@ from mailha.services.contents import MTA, SERVICES_AGENT, Contents
 from mailha.site import addresses
 from mailha.site.addresses import FloatingAddress
 from mailha.site.devices import FencingDevice
+from mailha.site.docker import engine
 
 SYNC, PING = "ocf:mailha:config-sync", "ocf:pacemaker:ping"
 STORAGE = "ocf:mailha:cyrus-storage"
@@ -224,6 +225,7 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
             remedy="change it with crm or pcs",
         )
     product = of_resource(server)
+    generic_title = engine.TITLE if engine.is_mail_server(listed) else "the mail server"
     storage = [resource for resource in members if resource.agent == STORAGE]
     database = next(filter(MARIADB.runs, members), None)
     mta = next(filter(is_mta, all_resources(running)), None)
@@ -231,7 +233,7 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
     watchdog, sbd_disk = watchdog_of(running)
     required = needed_by(running, [server.identifier, floating[0].identifier])
     return Site(
-        title=product.name if product else "the mail server",
+        title=product.name if product else generic_title,
         nodes=nodes,
         active="",
         addresses=tuple(

@@ -45,7 +45,7 @@ _MACHINE = """
     rpcbind autofs cifs-utils gssproxy zfs* btrfs* xfsprogs
     qemu* open-vm-tools* hyperv* xe-guest* virtualbox* spice-vdagent cloud-* walinuxagent waagent
     amazon-* google-guest* google-compute* google-osconfig* hc-utils ec2-* pollinate
-    docker* containerd* podman* runc crun lxc* lxd* incus* libvirt* snapd
+    podman* crun lxc* lxd* incus* libvirt* snapd
     zabbix* nagios-nrpe* nrpe icinga2* check-mk* *node[-_]exporter* munin* net-snmp* monit
     collectd* telegraf netdata* filebeat wazuh* ossec* rkhunter chkrootkit aide* etckeeper
     puppet* salt* chef* cfengine* landscape* subscription-manager* insights-client
@@ -70,6 +70,9 @@ _BASE = """
 """.split()
 """Patterns for the rest of the operating system, in addition to dpkg's essential packages."""
 
+_DOCKER = ("docker*", "containerd*", "runc")
+"""Patterns for packages that are of the kind MACHINE, unless Docker is the mail server."""
+
 DPKG = "/var/lib/dpkg"
 TIMEOUT = 60.0
 MAX_SIZE = 64 << 20
@@ -92,7 +95,7 @@ def matcher(patterns: Iterable[str]) -> Callable[[str], object]:
     return lambda text: expression().match(text)
 
 
-_is_machine, _is_base = matcher(_MACHINE), matcher(_BASE)
+_is_machine, _is_base, is_docker = matcher([*_MACHINE, *_DOCKER]), matcher(_BASE), matcher(_DOCKER)
 
 
 class Package(NamedTuple):
@@ -154,6 +157,10 @@ class PackageDatabase:
         chosen = set(sources)
         self.packages = {name: package._replace(kind=kind) if package.source in chosen
                          else package for name, package in self.packages.items()}
+
+    def docker_packages(self) -> list[Package]:
+        """Return the packages of Docker, containerd and Compose."""
+        return [package for name, package in self.packages.items() if is_docker(name)]
 
     def generators(self, path: str) -> list[Package]:
         """Return the packages whose installation script names a file, and may have written it."""

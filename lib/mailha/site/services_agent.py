@@ -3,7 +3,7 @@
 
 Each resource runs one "part" of the site's units: services, mailserver, mta or jobs.
 
-The agent knows nothing about the programs. A unit counts as started when it listens on a socket
+The agent knows no program but Docker. A unit counts as started when it listens on a socket
 that it had on the single server before setup, and as dead when it has no process.
 
 A systemd target is not enough: its start succeeds even if a member has failed, and its stop
@@ -28,6 +28,9 @@ from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents,
 from mailha.services.grace_period import FaultTimer
 from mailha.services.service import SYSTEMD, Group, Service
 from mailha.site import closed_ports, mounts_agent, unit_guards
+from mailha.site.docker import engine
+from mailha.site.docker import health as containers
+from mailha.site.docker import service as docker
 from mailha.sync import accounts
 
 READY_TIMEOUT = 60.0
@@ -71,6 +74,8 @@ def start(call: Call, machine: Machine) -> None:
     # PostgreSQL's, read files that config-sync may have changed.
     if unit_guards.install(machine, site) or part == SERVICES and units:
         machine.systemd.reload(timeout=call.time_left() / 4)
+    if _is_docker(site, part):
+        docker.prepare(call, machine, site)
     records.write(machine, Group(call.resource, SYSTEMD, [
         Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
     _systemctl(call, machine, "reset-failed", [unit.name for unit in units])
@@ -82,6 +87,12 @@ def start(call: Call, machine: Machine) -> None:
         raise errors.Failed(_describe(late), remedy=_journal_hint(late))
     if late:
         call.log.warning(f"{_describe(late)}; {_journal_hint(late)}")
+    if _is_docker(site, part):
+        docker.wait_until_ready(call, machine, site)
+
+
+def _is_docker(site: Contents, part: str) -> bool:
+    return part == MAILSERVER and engine.is_mail_server(site)
 
 
 def _close_ports(call: Call, machine: Machine, floating: Sequence[str]) -> None:
@@ -124,8 +135,24 @@ def stop(call: Call, machine: Machine) -> None:
     """Stop the units of one part and all other units in their packages. Kill what remains."""
     patterns = _units_to_stop(call, machine)
     records.remove_or_warn(call, machine)
+    if engine.UNIT in patterns:
+        # Docker comes first, because it would start the containers again. containerd comes last,
+        # and the helpers that it leaves after a crash of Docker never exit by themselves.
+        _stop_units(call, machine, [name for name in patterns if name != engine.RUNTIME_UNIT])
+        docker.end_containers(call, machine)
+        _stop_units(call, machine, patterns, kill_after=5.0)
+    else:
+        _stop_units(call, machine, patterns)
+    for name in patterns:
+        _downtime(call, machine, name).reset()
+    if call.resource.endswith(SERVICES):
+        _close_ports(call, machine, [])
+
+
+def _stop_units(call: Call, machine: Machine, patterns: Sequence[str],
+                kill_after: float = KILL_AFTER) -> None:
     begin = machine.clock.monotonic()
-    kill_at = begin + min(KILL_AFTER, call.time_left() * 0.75)
+    kill_at = begin + min(kill_after, call.time_left() * 0.75)
     is_requested = False
     while running := _running(call, machine, patterns):
         if call.time_left() < 1:
@@ -144,10 +171,6 @@ def stop(call: Call, machine: Machine) -> None:
                        *(["--job-mode=ignore-dependencies"] if is_blocked else []))
             is_requested = True
         machine.clock.sleep(health.poll_interval(machine.clock.monotonic() - begin))
-    for name in patterns:
-        _downtime(call, machine, name).reset()
-    if call.resource.endswith(SERVICES):
-        _close_ports(call, machine, [])
 
 
 def _is_cluster_stopping(call: Call, machine: Machine) -> bool:
@@ -205,13 +228,16 @@ def _monitor(call: Call, machine: Machine) -> None:
     if call.is_probe:
         return
     try:
-        units = _units_to_run(machine, contents.read(machine), call.parameters["part"])
+        site = contents.read(machine)
+        units = _units_to_run(machine, site, call.parameters["part"])
         down = _restart_dead_units(call, machine,
                                    [unit for unit in units if unit.daemon or unit.listens
                                     or not unit.name.endswith(".service")])
     except errors.MailhaError as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     if not down:
+        if _is_docker(site, call.parameters["part"]) and engine.is_running(machine):
+            containers.monitor(call, machine, site)
         return
     if call.parameters["part"] in (MAILSERVER, MTA) and not _is_updating(machine) and any(
             unit.listens and _downtime(call, machine, unit.name).seconds() >= RECOVER_AFTER
@@ -265,8 +291,9 @@ def _units_to_run(machine: Machine, site: Contents, part: str) -> list[SiteUnit]
     """Return the units to run. Setup's rehearsal runs only the units that listen on a socket.
 
     The rehearsal's data is discarded, and the other units may fetch or delete mail on their own.
+    The exception is a unit that may start the containers.
     """
-    is_rehearsal = machine.files.exists(contents.REHEARSAL)
+    is_rehearsal = machine.files.exists(contents.REHEARSAL) and not _is_docker(site, part)
     return [unit for unit in site.of_part(part) if unit.listens or not is_rehearsal]
 
 
@@ -337,7 +364,11 @@ down for two minutes. Pacemaker then restarts the resource or fails over.
 stop stops the units, and all other units in their packages. Processes that are still running after
 90 seconds are killed.
 
-The agent does not connect to a service, so it does not notice one that hangs.""",
+The agent does not connect to a service, so it does not notice one that hangs.
+
+If Docker is the mail server, the mailserver part also watches the containers. It restarts one that
+has been stopped for a minute, or has sent no banner for two. Its stop succeeds only when no
+container has a process.""",
     parameters=(
         Parameter("part", Choice(*PARTS), default=SERVICES, unique_group="part",
                   short="which of the site's units to run",

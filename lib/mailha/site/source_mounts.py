@@ -10,10 +10,10 @@ import os
 from typing import Sequence
 
 from mailha.common import errors
-from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount, MountTable, is_at_or_below
 from mailha.pair.calls import remote
+from mailha.site.docker.storage import machine_mounts
 from mailha.site.places import is_within
 
 RESTRICTIONS = ("nosuid", "nodev", "noexec")
@@ -62,7 +62,7 @@ def aliases(machine: Machine, directories: Sequence[str], kept: Sequence[str]) -
     After the move the two paths would have different files. A mount outside the site does not count
     if it is read-only, or if it shows a whole disk of which only a part moves.
     """
-    table = mounts.mounts(machine)
+    table = machine_mounts(machine)
     moving = trees(table, directories, kept)
     others = [mount.mount_point for mount in table.below("/")
               if not (mount.read_only or mount.deleted
@@ -91,7 +91,7 @@ def require_no_alias(second_paths: dict[str, str]) -> None:
 
 def options(machine: Machine, directories: Sequence[str], kept: Sequence[str]) -> dict[str, str]:
     """Return the options for mounting each directory from the mail disk, if it needs any."""
-    table = mounts.mounts(machine)
+    table = machine_mounts(machine)
     return {directory: ",".join(names) for directory in directories
             if (names := _restrictions(table, directory, kept))}
 
@@ -106,7 +106,7 @@ def _restrictions(table: MountTable, directory: str, kept: Sequence[str]) -> lis
 def describe(machine: Machine, directories: Sequence[str], kept: Sequence[str]
              ) -> list[tuple[str, str, bool, list[str]]]:
     """Return for each tree its path, its device, True for quotas, and the options that it loses."""
-    table, rows = mounts.mounts(machine), []
+    table, rows = machine_mounts(machine), []
     for directory in directories:
         carried = _restrictions(table, directory, kept)
         for path in trees(table, [directory], kept):

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Collection, Iterator, Mapping, Sequence
 
 from mailha.cluster.cib import Cib
@@ -20,10 +20,12 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Product, Volume
+from mailha.services import contents as site_list
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
 from mailha.site import inventory, messages, source_mounts, units
+from mailha.site.docker import engine
 from mailha.site.inventory import Inventory
-from mailha.site.packages import PackageDatabase
+from mailha.site.packages import SITE, PackageDatabase
 from mailha.site.units import InventoryUnit
 
 MAILBOX_PORTS = {110, 143, 993, 995}
@@ -121,6 +123,13 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
     database = PackageDatabase(machine)
     all_units = units.find(machine, database)
     server, title = _mail_server(machine, [unit for unit in all_units if not unit.of_system])
+    is_docker = _is_docker_site(machine, all_units, is_pair=bool(taken))
+    if is_docker:
+        server, title = None, engine.TITLE
+        database.reassign([package.source for package in database.docker_packages()], SITE)
+        # A name such as docker-mail.service has made a unit look like a part of Docker.
+        all_units = [replace(unit, of_system=False) if unit.needs_docker else unit
+                     for unit in units.find(machine, database)]
     chosen = [server] if server else []
     chosen += [helper for helper in (MARIADB, POSTFIX)
                if not (server and helper.name in server.contains)
@@ -131,7 +140,7 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         machine, database, all_units, stays=stays, both=both, moves=[*moves, *databases],
         taken=[*taken, *(POSTFIX_DIRECTORIES if POSTFIX in chosen else ())],
         system_users=bool(server and server.accounts(machine, TIMEOUT).system)
-        or bool(title) and not server)
+        or bool(title) and not server and not is_docker, with_docker=is_docker)
     names = {*site.related, *_unit_files(machine, chosen)}
     return SiteSurvey(
         site, [server.agent.name if server else "",
@@ -143,6 +152,14 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         mount_options=source_mounts.options(machine, site.directories, site.kept),
         # The tasks of a running pair must work with any mounts. Adding a directory checks them.
         aliases={} if taken else source_mounts.aliases(machine, site.directories, site.kept))
+
+
+def _is_docker_site(machine: Machine, all_units: Sequence[InventoryUnit], *, is_pair: bool) -> bool:
+    """Return True if Docker alone offers IMAP or POP3. A running pair keeps its decision."""
+    if is_pair:
+        return machine.files.exists(site_list.FILE) \
+            and engine.is_mail_server(site_list.read(machine))
+    return [unit.name for unit in all_units if unit.ports & MAILBOX_PORTS] == [engine.UNIT]
 
 
 def _mail_server(machine: Machine,
@@ -274,9 +291,17 @@ def _units(survey: SiteSurvey, parts: Collection[str]) -> Iterator[SiteUnit]:
             part = ""
         elif unit.name.endswith((".timer", ".path")) or _SCHEDULERS.fullmatch(unit.name):
             part = JOBS
+        elif survey.title == engine.TITLE and _runs_with_docker(unit):
+            part = MAILSERVER
         elif unit.triggered and not (unit.daemon and unit.enabled):
             continue        # its socket or timer starts it
         else:
             part = MAILSERVER if unit.family in mailbox_families else \
                 MTA if unit.family in mta_families else SERVICES
         yield SiteUnit(unit.name, part, unit.daemon, unit.listens, unit.oneshot)
+
+
+def _runs_with_docker(unit: InventoryUnit) -> bool:
+    """Return True for Docker's own services, and for one that cannot start before them."""
+    return unit.name in (engine.UNIT, engine.RUNTIME_UNIT) \
+        or unit.needs_docker and not unit.triggered

@@ -24,7 +24,7 @@ FIRST_EPHEMERAL_PORT = 32768
 
 _PROPERTIES = ("Id,LoadState,ActiveState,SubState,FragmentPath,SourcePath,Transient,Before,"
                "DefaultDependencies,Triggers,TriggeredBy,ControlGroup,ExecStart,Listen,Type,"
-               "RequiredBy")
+               "RequiredBy,Requires")
 _EARLY = re.compile(r"(^| )network(-pre)?\.target")
 _MACHINE_UNIT = re.compile(r"(^| )(sshd?\.service|corosync\.service|\S+\.(mount|swap)|"
                            r"(network-online|remote-fs-pre|remote-cryptsetup)\.target)( |$)")
@@ -46,6 +46,7 @@ class InventoryUnit:
     triggered: True if a socket, timer or path unit starts it.
     programs: the files that it executes.
     is_prerequisite: True if SSH, Corosync, the network or a mount waits for it.
+    needs_docker: True if it requires Docker, or runs a docker command.
     """
 
     name: str
@@ -62,6 +63,7 @@ class InventoryUnit:
     oneshot: bool = False
     programs: list[str] = field(default_factory=list)
     is_prerequisite: bool = False
+    needs_docker: bool = False
 
     @property
     def ports(self) -> set[int]:
@@ -124,8 +126,14 @@ def find(machine: Machine, database: PackageDatabase) -> list[InventoryUnit]:
             oneshot=properties.get("Type") == "oneshot",
             programs=_programs(machine, properties.get("ExecStart", "")),
             is_prerequisite=bool(_MACHINE_UNIT.search(
-                f"{properties['Before']} {properties.get('RequiredBy', '')}")))
+                f"{properties['Before']} {properties.get('RequiredBy', '')}")),
+            needs_docker=_needs_docker(properties))
     return list(units.values())
+
+
+def _needs_docker(properties: Mapping[str, str]) -> bool:
+    return "docker.service" in properties.get("Requires", "").split() \
+        or bool(re.search(r"[/ ]docker(-compose)? ", properties.get("ExecStart", "")))
 
 
 def _programs(machine: Machine, commands: str) -> list[str]:

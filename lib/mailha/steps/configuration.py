@@ -187,7 +187,7 @@ def remote_servers(machine: Machine, listed: str) -> list[str]:
     settings of the mail programs are searched as well.
     """
     addresses: set[str] = set()
-    for name in _configured_servers(machine, listed) | _connected_servers(machine):
+    for name in _configured_servers(machine, listed) | connected_servers(machine):
         result = machine.children.run(["getent", "ahosts", "--", name], timeout=60, accept=(0, 2))
         addresses.update(row.split()[0] for row in os.fsdecode(result.stdout).splitlines())
     addresses -= machine.sockets.local_addresses()
@@ -202,9 +202,10 @@ def _configured_servers(machine: Machine, listed: str) -> set[str]:
     return names
 
 
-def _connected_servers(machine: Machine) -> set[str]:
+def connected_servers(machine: Machine, prefix: Sequence[str] = ()) -> set[str]:
+    """Return the databases and directories in use. prefix: enters another network namespace."""
     ports = " or ".join(f"dport = :{port}" for port in (88, 389, 636, 3268, 3306, 5432, 6379))
-    table = machine.children.run(["ss", "-Htna", f"( {ports} )"], timeout=30).stdout
+    table = machine.children.run([*prefix, "ss", "-Htna", f"( {ports} )"], timeout=30).stdout
     return {
         row.split()[-1].rpartition(":")[0].strip("[]").removeprefix("::ffff:")
         for row in os.fsdecode(table).splitlines()

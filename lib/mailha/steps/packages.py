@@ -18,7 +18,8 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
-from mailha.site.packages import BASE, DPKG, MACHINE, SITE, PackageDatabase, kind_of, matcher
+from mailha.site.packages import (BASE, DPKG, MACHINE, SITE, PackageDatabase, is_docker, kind_of,
+                                  matcher)
 from mailha.site.places import matches
 from mailha.steps import apt, progress, repositories, rpm, rpm_repositories
 from mailha.steps.step import Step
@@ -202,6 +203,8 @@ class _Comparison:
         # dpkg adds the architecture to the names of some packages.
         self._needed = {name if name in self.model.packages else name.partition(":")[0]
                         for name in needed}
+        for name in filter(is_docker, self._needed.intersection(self.model.packages)):
+            self.model.packages[name].kind = SITE
         self.requests = select(self.model, self.present, self._needed)
         self.snaps = [name for name in self.model.snaps if name not in self.present.snaps]
         self.repositories: dict[str, Any] = {}

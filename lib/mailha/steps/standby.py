@@ -6,9 +6,10 @@ from __future__ import annotations
 from typing import Sequence
 
 from mailha.common import errors
+from mailha.site.docker import engine
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
-from mailha.steps import packages, units, users
+from mailha.steps import docker, packages, units, users
 from mailha.steps.step import Step
 
 MAX_NAMES = 12
@@ -24,13 +25,16 @@ def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (
 
     conflicts: the standby's own units that listen on one of the site's ports.
     """
-    return [
+    steps: list[Step] = [
         units.GuardStandby(pair, conflicts),
         users.CreateUsers(pair.standby, pair.active),
         packages.InstallPackages(
             pair.standby, pair.active, inventory.packages, inventory.reassigned
         ),
     ]
+    if engine.is_mail_server(pair.site.contents):
+        steps += map(docker.InstallNft, pair.nodes)
+    return steps
 
 
 def standby_changes(
@@ -42,6 +46,7 @@ def standby_changes(
 
     Raises errors.Failed if the users or packages cannot be installed on the standby.
     """
+    docker.require_unused(pair.standby, pair.site.contents)
     accounts = users.plan(pair.active, pair.standby)
     software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
     items = []

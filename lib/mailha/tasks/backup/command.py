@@ -17,8 +17,9 @@ from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.site import backup_programs
-from mailha.site.backup import node_with_disks, resources, without
+from mailha.site.backup import node_with_disks, read_site_list, resources, without
 from mailha.site.backup_target import TargetCheck
+from mailha.site.docker import engine
 from mailha.status.gather import View
 from mailha.steps import transitions
 from mailha.tasks import roles, task
@@ -42,6 +43,9 @@ exit code:
   125  mailha failed, or aborted COMMAND
   130  interrupted
   2 means a usage error; any other code is the exit code of COMMAND"""
+
+CONTAINERS = "docker"
+"""The name for --no-dump that stands for all databases in containers."""
 
 TROUBLE = 125
 """The exit code if mailha itself fails, as with env(1) and timeout(1).
@@ -161,7 +165,24 @@ def _plan(
             remedy="install it on both nodes, or specify its full path",
         )
     plan = plan_backup(machine, view, backup_resources, stop=options.stop)
-    return plan._replace(databases=without(plan.databases, options.no_dump, terminal.warn))
+    omitted = options.no_dump
+    if engine.is_mail_server(read_site_list(machine)):
+        if not options.stop:
+            _require_consent_to_live_files(terminal, omitted)
+        omitted = [name for name in omitted if name != CONTAINERS]
+    return plan._replace(databases=without(plan.databases, omitted, terminal.warn))
+
+
+def _require_consent_to_live_files(terminal: Terminal, omitted: list[str]) -> None:
+    problem = (
+        "mailha cannot dump a database in a container, and a copy of its live files is useless"
+    )
+    if CONTAINERS not in omitted:
+        raise errors.Failed(
+            f"{problem}, so no backup was made",
+            remedy=f"use --stop; or make dumps with your suite, and use --no-dump {CONTAINERS}",
+        )
+    terminal.warn(f"{problem}; the backup needs your suite's own dumps")
 
 
 def _show_plan(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None:

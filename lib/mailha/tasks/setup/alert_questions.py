@@ -63,16 +63,17 @@ class WatchQuestions:
         self.answers: dict[str, str] = {}
         self.recipient = ""
 
-    def ask(self, *, is_brief: bool = False) -> None:
+    def ask(self, *, is_brief: bool = False, with_mailbox: bool = False) -> None:
         """Ask for the missing settings, or read the answers file. Raises errors.Failed.
 
         is_brief: ask only where alerts go. advice() offers the relay and the test mailbox later.
+        with_mailbox: ask for the test mailbox in any case.
         """
         if self._questions.is_unattended:
             self._read_answers_file()
         elif not self._questions.is_resumed:
             self._ask_alerts(is_brief)
-            if not is_brief:
+            if with_mailbox or not is_brief:
                 self._ask_mailbox()
         # Fail now if a node's settings file has an invalid line, which a rewrite would lose.
         if self.answers:

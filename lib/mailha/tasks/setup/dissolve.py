@@ -31,9 +31,10 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, guards, records
 from mailha.site import disks, model
 from mailha.site.addresses import ip_of, is_address
+from mailha.site.docker import engine
 from mailha.site.model import PING, Pair
 from mailha.site.mounts_agent import REMOUNT
-from mailha.steps import cluster, units, watchdog
+from mailha.steps import cluster, docker, units, watchdog
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import addresses, single
 from mailha.tasks.setup.steps.single import SingleMachine
@@ -261,6 +262,8 @@ def _address_commands(
             if ":" in ip:
                 add.append("nodad")
             yield add, ["ip", "address", "delete", *words]
+    if engine.is_mail_server(pair.site.contents):
+        yield pair.active.call(docker.source_commands)
 
 
 def guard_steps(pair: Pair) -> list[Step]:

@@ -14,11 +14,13 @@ from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.services.contents import JOBS, MAILSERVER, SERVICES, SERVICES_AGENT, Contents, SiteUnit
 from mailha.site import survey
+from mailha.site.docker import engine
 from mailha.site.inventory import Inventory
-from mailha.site.model import Site
+from mailha.site.model import Pair
 from mailha.site.places import may_move
 from mailha.site.survey import SiteSurvey
 from mailha.site.units import ports_of
+from mailha.steps import docker
 
 MACHINE = "machine"
 """The name of the answer that lists what belongs to the machine, and so does not move."""
@@ -252,9 +254,13 @@ def confirm_limits(
             )
 
 
-def show_notes(terminal: Terminal, site: Site) -> None:
+def show_notes(terminal: Terminal, pair: Pair) -> None:
     """Print the limits of the protection for this site."""
-    if site.server[-1].agent == SERVICES_AGENT and site.contents.of_part(MAILSERVER):
+    site = pair.site
+    if engine.is_mail_server(site.contents):
+        for note in pair.active.call(docker.notes):
+            terminal.say(note)
+    elif site.server[-1].agent == SERVICES_AGENT and site.contents.of_part(MAILSERVER):
         terminal.say(NO_AGENT_NOTE.format(site.title))
     for row in programs.rows_for_site(site.contents):
         if row.note:

@@ -138,7 +138,8 @@ class MigrationPlan:
 
 def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
     """Return the steps of the migration."""
-    copy, results = transfer.CopyState(), baseline.RehearsalResults()
+    copy = transfer.CopyState()
+    results = baseline.RehearsalResults(queues=rehearsal.queues(pair.site))
     return [
         *_steps_while_serving(pair, plan, copy, results),
         *_steps_until_commit(pair, plan, copy, results),
@@ -165,7 +166,7 @@ def _steps_until_commit(
     pair: Pair, plan: MigrationPlan, copy: transfer.CopyState, results: baseline.RehearsalResults
 ) -> Iterator[Step]:
     yield transfer.StopSingleServer(pair.active, pair)
-    yield transfer.LastCopy(pair, copy, rehearsal.queues(pair.site))
+    yield transfer.LastCopy(pair, copy, results.queues)
     yield transfer.DistributeContents(pair.active, pair)
     yield configuration.CopyConfiguration(pair.standby, pair)
     yield units.StartOnBoth(pair.standby, pair)

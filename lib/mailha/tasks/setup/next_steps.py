@@ -12,6 +12,7 @@ from mailha.products import programs
 from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.services.contents import SERVICES_AGENT
 from mailha.site import survey
+from mailha.site.docker import engine
 from mailha.site.model import Pair
 
 TIMEOUT = 10.0
@@ -32,6 +33,8 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
         "'mailha check' compares them."
         if site.mta and site.mta.agent != SERVICES_AGENT
         or programs.EXIM in programs.rows_for_site(site.contents) else "")
+    if engine.is_mail_server(site.contents):
+        outgoing_note = " Its PTR record and your SPF record must match: outgoing mail uses it too."
     user_advice = server.new_user if server else "as before, on the active node."
     user_advice = user_advice.format(address=site.ip,
                                      realm=shlex.quote(pair.active.call(realm))

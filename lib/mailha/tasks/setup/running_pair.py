@@ -111,7 +111,7 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
         questions.forget(CONVERT)
         raise errors.Failed("nothing was changed", remedy="run 'mailha setup' again to continue")
     runner.run(steps, terminal.line)
-    inventory_screen.show_notes(terminal, planned.site)
+    inventory_screen.show_notes(terminal, planned)
     terminal.say(
         "The whole site moves with the mail. It is running on "
         f"{Cluster(pair.active).locate(pair.site.server[-1].name)}."

@@ -17,11 +17,12 @@ from mailha.services import guards
 from mailha.services.contents import MAILSERVER, MTA, Contents
 from mailha.site import render, survey
 from mailha.site.addresses import FloatingAddress
+from mailha.site.docker import engine, storage
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.places import is_within
 from mailha.site.survey import SiteSurvey
-from mailha.steps import cluster, configuration, corosync, drbd, host_names, progress, units
+from mailha.steps import cluster, configuration, corosync, docker, drbd, host_names, progress, units
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks import preflight
@@ -95,17 +96,23 @@ class SiteQuestions:
     def ask(self) -> Pair:
         """Return the planned pair. Raises errors.Failed if setup refuses the site."""
         surveys = {node.name: self._survey(node) for node in self._nodes}
+        if not any(node_survey.products[0] for node_survey in surveys.values()):
+            for node in self._nodes:
+                docker.require_no_other_runtime(node)
         active = self._ask_original(surveys)
         standby = next(node for node in self._nodes if node is not active)
         site_survey, contents = self._ask_contents(active, surveys)
         self.inventory = site_survey.inventory
         contents = self._add_standby_extras(contents, standby, surveys[standby.name].inventory)
+        omitted = list(contents.machine)
+        if site_survey.title == engine.TITLE:
+            omitted += active.call(storage.container_mounts)
         volumes = self._questions.retry(
             lambda: self.disks.choose(
                 active,
                 contents.group,
                 _sort_for_disks(site_survey),
-                contents.machine,
+                omitted,
                 reuse=self._reuse,
             ),
             *self.disk_answers,
@@ -149,7 +156,7 @@ class SiteQuestions:
 
     def _show_notes(self, pair: Pair) -> None:
         """Show the limits of the protection, and the files and names that each machine keeps."""
-        inventory_screen.show_notes(self._terminal, pair.site)
+        inventory_screen.show_notes(self._terminal, pair)
         inventory_screen.show_own_files(
             self._terminal, configuration.exclude_node_specific_files(pair)
         )
@@ -158,6 +165,8 @@ class SiteQuestions:
 
     def _require_movable(self, pair: Pair, site_survey: SiteSurvey) -> None:
         """Raise errors.Failed if the migration or a failover could not work."""
+        ip6 = address_questions.address6(self._questions)
+        docker.require_movable(pair.active, pair.site.contents._replace(address6=ip6))
         preflight.require_no_fixed_address(pair, site_survey.inventory)
         preflight.require_network_mounts(pair, site_survey.inventory, self._stays)
         if POSTFIX.agent.name in site_survey.products:
@@ -168,7 +177,14 @@ class SiteQuestions:
 
     def _ask_alerts(self, pair: Pair) -> None:
         watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
-        watch.ask(is_brief=True)
+        is_docker = engine.is_mail_server(pair.site.contents)
+        watch.ask(is_brief=True, with_mailbox=is_docker)
+        if is_docker and not watch.settings.test_mailbox:
+            raise FatalError(
+                "a mail server in Docker needs a test mailbox, because its users are unknown",
+                remedy="create one, and run 'mailha setup' again; in an answers file, write "
+                "'test-mailbox' and 'test-password'",
+            )
         alert_questions.warn_of_undeliverable_alerts(
             self._terminal, self._questions, pair.active, watch.settings
         )
@@ -200,8 +216,7 @@ class SiteQuestions:
         candidates = {node.name: node for node in self._nodes if surveys[node.name].title}
         if not candidates:
             raise FatalError(
-                "neither machine runs a mail server: nothing is listening for IMAP or "
-                "POP3, except perhaps in a container",
+                "neither machine runs a mail server: nothing is listening for IMAP or POP3",
                 remedy="start the mail server, and run 'mailha setup' again",
             )
         if len(candidates) > 1:

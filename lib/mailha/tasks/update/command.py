@@ -13,6 +13,8 @@ from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.node import Node, local
 from mailha.pair.waiting import wait_until
+from mailha.site.backup import read_site_list
+from mailha.site.docker import engine
 from mailha.steps import apt
 from mailha.steps.mail_flow import RequireMail
 from mailha.steps.step import Step
@@ -112,6 +114,8 @@ def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namesp
     for member in (planned.standby, planned.active):
         if member.offer.kept_back:
             terminal.say(f"apt keeps back on {member.name}: {' '.join(member.offer.kept_back)}")
+    if engine.is_mail_server(read_site_list(machine)):
+        terminal.say("Docker's images are not updated: see /usr/share/doc/mailha/docs/docker.md.")
     if planned.is_empty:
         terminal.say("There is nothing to update, and no node needs a reboot.")
         if planned.differing:

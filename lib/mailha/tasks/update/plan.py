@@ -19,9 +19,11 @@ from mailha.node.packages import Version
 from mailha.pair.node import Node, local
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
 from mailha.products.catalog import in_cluster, mail_servers
-from mailha.services import contents, release
+from mailha.services import release
+from mailha.site.backup import read_site_list
+from mailha.site.docker import engine
 from mailha.site.model import SYNC
-from mailha.site.packages import DPKG, MACHINE, SITE, kind_of, matcher
+from mailha.site.packages import DPKG, MACHINE, SITE, is_docker, kind_of, matcher
 from mailha.status.gather import View
 from mailha.steps.placement import pending_switchover
 from mailha.tasks import roles
@@ -251,13 +253,15 @@ def _synced_packages(machine: Machine, installed: Mapping[str, InstalledVersion]
     These packages must be updated on the active node before any switchover. Otherwise config-sync
     would first copy their old files over the standby's new ones, which would then be lost.
     """
-    staying = contents.read(machine).machine if machine.files.exists(contents.FILE) else ()
+    site = read_site_list(machine)
     sources = {
         package.source
         for name, package in installed.items()
         if kind_of(name, package.source) != MACHINE
+        or is_docker(name)
+        and engine.is_mail_server(site)
     }
-    for name in staying:
+    for name in site.machine:
         sources.discard(installed[name].source if name in installed else name)
     return {name for name, package in installed.items() if package.source in sources}
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any, Sequence
 
@@ -12,8 +13,9 @@ from mailha.flow import delivery
 from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.site import messages, observation
+from mailha.site.docker import engine
 from mailha.site.model import Pair
-from mailha.steps import configuration
+from mailha.steps import configuration, docker, watch_timer
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup.steps import program_settings
 
@@ -24,6 +26,8 @@ class RehearsalResults:
 
     reached: the standard ports on which the standby can reach the single server.
     allowed: the addresses that are not locked out.
+    exempt: the scopes of the containers that are not locked out.
+    queues: the patterns of the queue directories.
     recipients: addresses that the single server accepts; empty if no test message is to be sent.
     single: the banners and certificates of the single server.
     observed: the values to compare, by node.
@@ -34,6 +38,8 @@ class RehearsalResults:
 
     reached: list[int] = field(default_factory=list)
     allowed: list[str] = field(default_factory=list)
+    exempt: list[str] = field(default_factory=list)
+    queues: list[str] = field(default_factory=list)
     recipients: list[str] = field(default_factory=list)
     single: dict[str, str] = field(default_factory=dict)
     observed: dict[str, dict[str, Any]] = field(default_factory=dict)
@@ -61,6 +67,11 @@ class Baseline(Uncommitted):
 
     def apply(self) -> str | None:
         """Read the listeners again, and find the hosts that the rehearsal may connect to."""
+        containers: dict[str, list[str]] = defaultdict(list)
+        if engine.is_mail_server(self.site.contents):
+            containers = self.node.call(docker.for_rehearsal, timeout=docker.TIMEOUT)
+        self._findings.exempt = containers["resolvers"]
+        self._findings.queues += containers["queues"]
         self._update_listeners()
         self._probe()
         servers = self.node.call(
@@ -71,7 +82,12 @@ class Baseline(Uncommitted):
         allowed = [*self.site.ips, *program_settings.fixed_addresses(self.pair)]
         for node in self.pair.nodes:
             allowed += _name_servers(node)
-        self._findings.allowed = allowed + servers
+        servers = [
+            address
+            for address in (*servers, *containers["servers"])
+            if not docker.is_container(address, containers["networks"])
+        ]
+        self._findings.allowed = allowed + servers + containers["networks"]
         if servers or self._network:
             self._findings.recipients = []
         return "\n".join(self._remarks(servers)) or None
@@ -99,6 +115,10 @@ class Baseline(Uncommitted):
             nodes=site.nodes,
             timeout=4 * observation.REPLY_TIMEOUT,
         )
+        if engine.is_mail_server(listed):
+            # The users are unknown, and the MTA would accept any address from Docker's proxy.
+            findings.recipients = [watch_timer.read([self.node]).test_mailbox]
+            return
         findings.recipients = self.node.call(
             delivery.recipients,
             server=listed.server,

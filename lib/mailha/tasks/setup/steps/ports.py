@@ -15,6 +15,7 @@ from mailha.pair.node import CommandFailed, Node
 from mailha.pair.software import install_hint
 from mailha.services import contents, records
 from mailha.site import closed_ports, observation
+from mailha.site.docker import engine
 from mailha.site.model import Pair
 from mailha.steps import drbd, packages
 from mailha.steps.state import Uncommitted
@@ -72,9 +73,10 @@ def exposed(pair: Pair) -> dict[Node, dict[str, list[str]]]:
 
     Raises CommandFailed if that is unknown.
     """
-    today = pair.active.call(
-        _closed_today, ip=pair.site.ip, ports=sorted(observation.public_ports(pair.site.contents))
-    )
+    listed = pair.site.contents
+    # Docker opens its own ports, past the rules for incoming connections.
+    filtered = observation.public_ports(listed) - engine.public_ports(listed)
+    today = pair.active.call(_closed_today, ip=pair.site.ip, ports=sorted(filtered))
     if not today:
         return {}
     by_node = {}

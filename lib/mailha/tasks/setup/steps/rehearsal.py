@@ -25,9 +25,10 @@ from mailha.products import programs
 from mailha.products.product import Primitive
 from mailha.services.contents import JOBS, REHEARSAL, Contents
 from mailha.site import messages, observation, render, unit_failures
+from mailha.site.docker import engine
 from mailha.site.model import Pair, Site
 from mailha.site.units import ports_of
-from mailha.steps import units, users
+from mailha.steps import docker, units, users
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup.steps import accepted_mail, data
 from mailha.tasks.setup.steps.baseline import RehearsalResults
@@ -54,7 +55,7 @@ REACH_TIMEOUT = 15.0
 
 
 def queues(site: Site) -> list[str]:
-    """Return the patterns of the site's queue directories."""
+    """Return the patterns of the queue directories outside of containers."""
     patterns: list[str] = []
     for row in programs.rows_for_site(site.contents):
         patterns += row.queues
@@ -82,21 +83,32 @@ def require_lockout(node: Node, peer: Node, address: str) -> None:
         )
 
 
-def lock_out(node: Node, listed: Contents, allowed: Sequence[str]) -> None:
-    """Cut the site's units off from all but the allowed addresses, until end() or a reboot."""
+def lock_out(
+    node: Node, listed: Contents, allowed: Sequence[str], exempt: Sequence[str] = ()
+) -> None:
+    """Cut the site's units off from all but the allowed addresses, until end() or a reboot.
+
+    exempt: see RehearsalResults.
+    """
     directories = [
         f"{RUNTIME_UNITS}/{name}.d"
         for name in listed.guarded
         if name.endswith((".service", ".socket"))
     ]
+    if engine.is_mail_server(listed):
+        # The kernel forwards a published port to the container, past docker.service.
+        directories.append(f"{RUNTIME_UNITS}/{docker.EVERY_SCOPE}.d")
     node.run(["mkdir", "-p", os.path.dirname(REHEARSAL), *directories])
     node.run(["touch", REHEARSAL])
     addresses = " ".join(["localhost", *dict.fromkeys(allowed)])
     rules = f"IPAddressDeny=any\nIPAddressAllow=\nIPAddressAllow={addresses}\n"
     # Clients are waiting, so one command writes all files with the same text.
-    for suffix, section in ((".service.d", "Service"), (".socket.d", "Socket")):
+    for section in ("Service", "Socket", "Scope"):
+        suffix = f".{section.lower()}.d"
         if files := [f"{path}/{LOCKOUT_DROP_IN}" for path in directories if path.endswith(suffix)]:
             node.run(["tee", *files], stdin=f"[{section}]\n{rules}")
+    for name in exempt:
+        node.write(f"{RUNTIME_UNITS}/{name}.d/{LOCKOUT_DROP_IN}", "[Scope]\nIPAddressDeny=\n")
     units.reload(node)
 
 
@@ -115,6 +127,7 @@ class Rehearse(Uncommitted):
         self._findings = findings
         self._copy = copy
         self._directories = list(pair.site.contents.mounts)
+        self._unread_test_user = ""
 
     def apply(self) -> str:
         """Run the rehearsal. After an error the rollback stops the resources."""
@@ -122,7 +135,7 @@ class Rehearse(Uncommitted):
         begin = data.clock(self.node)
         self._findings.starts.append(begin)
         self._record()
-        lock_out(self.node, self.site.contents, self._findings.allowed)
+        lock_out(self.node, self.site.contents, self._findings.allowed, self._findings.exempt)
         for resource in _resources(self.site):
             self._start(resource, begin)
         require_listeners(self.node, self.site.contents, begin)
@@ -162,7 +175,7 @@ class Rehearse(Uncommitted):
 
     def _record(self) -> None:
         accepted_mail.record(
-            self.pair, queues(self.site), min(self._findings.starts), self._findings.tests
+            self.pair, self._findings.queues, min(self._findings.starts), self._findings.tests
         )
 
     def _start(self, resource: Primitive, since: int) -> None:
@@ -248,7 +261,7 @@ class Rehearse(Uncommitted):
                 address=self.site.ip,
                 recipient=recipient,
                 directories=self._directories,
-                queues=queues(self.site),
+                queues=self._findings.queues,
                 timeout=messages.COUNT_TIMEOUT,
             )
             # A user's mail may be forwarded to another server, which is locked out. In that case
@@ -258,6 +271,8 @@ class Rehearse(Uncommitted):
         if outcome is None:
             return ""
         findings.recipients = [recipient]
+        if outcome["result"] == delivery.LEFT:
+            self._unread_test_user = recipient.partition("@")[0].lower()
         if outcome["code"] // 100 == 4:
             raise errors.Failed(
                 f"a test message for {recipient} {outcome['result']} on {self.node.name}",
@@ -272,12 +287,15 @@ class Rehearse(Uncommitted):
     def _require_no_new_mail(self, before: Mapping[str, int]) -> dict[str, int]:
         """Return the current counts. Raises LockoutBreached if a real message has arrived."""
         after = self._count_messages()
-        places = []
+        places, user = [], self._unread_test_user
         for name, number in after.items():
             arrived = number - before.get(name, 0)
+            # An encrypted or compressed test message is known only by its user's folder.
+            if arrived > 0 and user and re.search(f"/{re.escape(user)}[/@]", name):
+                arrived, user = arrived - 1, ""
             if arrived > 0 and arrived > self._count_tests(name):
                 places.append(f"the mailbox {name}")
-        if self.node.call(messages.count_queued, queues=queues(self.site)):
+        if self.node.call(messages.count_queued, queues=self._findings.queues):
             places.append("the queue")
         if places:
             raise LockoutBreached(

@@ -13,6 +13,7 @@ from mailha.products.product import Volume
 from mailha.services import contents
 from mailha.services.contents import JOBS, MTA
 from mailha.site import originals
+from mailha.site.docker import engine, storage
 from mailha.site.model import Pair
 from mailha.steps import corosync, drbd, homes, proofs, units
 from mailha.steps.state import COMMITTED, MOVED, Uncommitted
@@ -70,11 +71,14 @@ class FirstCopy(CopyStep):
             for volume in self.site.volumes:
                 _remove_stale(self.node, volume, self.site.contents.machine)
             listed = self.site.contents
+            omitted = list(listed.machine)
+            if engine.is_mail_server(listed):
+                omitted += self.node.call(storage.container_mounts)
             self.meter.expect(
-                data.size(self.node, list(listed.mounts), listed.machine),
+                data.size(self.node, list(listed.mounts), omitted),
                 [volume.place for volume in self.site.volumes],
             )
-            data.copy(self.node, listed.mounts, listed.machine, meter=self.meter)
+            data.copy(self.node, listed.mounts, omitted, meter=self.meter)
 
 
 class StopSingleServer(Uncommitted):

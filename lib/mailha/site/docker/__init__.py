@@ -1,0 +1,13 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A mail server in Docker. Docker moves as a whole, as the site's "mailserver" part.
+
+Nothing here knows a suite or reads a Compose file: the running Docker is asked.
+
+engine      Docker's API, and the processes of its containers
+traffic     the source address of outgoing mail, and the rule that keeps clients off Docker's proxy
+service     what site-services does before Docker starts, and after it has stopped
+banners     whether a container answers SMTP, IMAP or POP3
+health      which containers are dead or hung
+storage     where the containers keep their data and their mail queues
+limits      what setup refuses, and `mailha check` reports
+"""
