@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import time
+from types import SimpleNamespace
 
 import pytest
 from cli_machine import call, widest
@@ -20,6 +21,8 @@ from mailha.flow.result import FILE, MESSAGE, SMTP, Outcome, PresentedCertificat
 from mailha.node import documents
 from mailha.node.commands import ChildResult
 from mailha.site import watch_settings
+from mailha.site.service import MailService
+from mailha.status import parts
 
 ARRIVES = Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives")
 
@@ -408,3 +411,12 @@ def test_crashed_corosync_is_named_with_its_remedy(pair, command):
     result = call(pair.machine, command)
     assert result.code != 0 and "Corosync has failed on" in result.out
     assert "systemctl start corosync" in " ".join(result.out.split())
+
+
+def test_restart_of_config_sync_does_not_hide_the_running_mail_server():
+    sync = SimpleNamespace(identifier="config", agent="ocf:mailha:config-sync")
+    status = SimpleNamespace(places={"imapd": {"bob"}}, online=["bob"], started={},
+                             changing={"config"})
+    service = MailService("imapd", "Cyrus", [sync], "", [], has_mta=False)
+    line = parts.mail(SimpleNamespace(status=status), service, [], 0.0)
+    assert line.text == "Cyrus is running on bob"

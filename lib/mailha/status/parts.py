@@ -22,7 +22,7 @@ from mailha.findings.readiness import readiness
 from mailha.flow.result import CRITICAL, OK, STATES, UNKNOWN, WARNING, ProbeResult, duration
 from mailha.node.space import Space
 from mailha.site.history import Failover
-from mailha.site.model import ALERT_PROGRAM
+from mailha.site.model import ALERT_PROGRAM, SYNC
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import topics
@@ -50,10 +50,12 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
     """Return the line that shows where the mail server is running, and since when."""
     node, since = service.node(situation.status), service.since(situation.status)
     part = MailPart(server=service.title, node=node, address=service.address, since=since)
-    if service.is_changing(situation.status):
-        part.text = "Pacemaker is starting or stopping " + join_names([
-            member.identifier for member in service.members
-            if member.identifier in situation.status.changing])
+    # Users do not notice a restart of config-sync, which follows each cleanup of the mail server.
+    changing = [member.identifier for member in service.members
+                if member.identifier in situation.status.changing
+                and not (node and member.agent == SYNC)]
+    if changing:
+        part.text = f"Pacemaker is starting or stopping {join_names(changing)}"
     elif node:
         part.state = OK
         part.text = f"{service.title} is running on {node}" + (
