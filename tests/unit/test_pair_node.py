@@ -49,10 +49,15 @@ def test_failed_command_on_a_reachable_node_returns_false():
 
 
 def test_program_that_exits_like_ssh_is_not_taken_for_a_dead_node():
-    other = node_with_reply(code=255, stdout=login_text.BEGIN + login_text.END)
+    other = node_with_reply(code=255, stdout=login_text.BEGIN + login_text.END + b"255;")
     assert not other.succeeds(["ssh-keygen", "-t", "ed25519"])
     with pytest.raises(NodeUnreachable):
         node_with_reply(code=255, stdout=login_text.BEGIN).succeeds(["sync"])
+
+
+def test_connection_that_drops_after_the_output_is_not_taken_for_no():
+    with pytest.raises(NodeUnreachable):
+        node_with_reply(code=255, stdout=login_text.BEGIN + login_text.END + b"0;").exists("/etc")
 
 
 def test_a_request_of_another_release_is_refused():

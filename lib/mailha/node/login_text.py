@@ -24,7 +24,7 @@ BEGIN, END = b"\036mailha-begin\036", b"\036mailha-end\036"
 
 # The marks are written with escapes, so that they do not occur in the output of ps or `set -x`.
 _FRAME = (r'mark() { printf "\036mailha-$1\036"; printf "\036mailha-$1\036" >&2; }; '
-          'mark begin; "$@"; code=$?; mark end; exit $code')
+          'mark begin; "$@"; code=$?; mark end; printf "$code;"; exit $code')
 
 RSYNC_PATH = r"""exec /bin/sh -c 'printf "\036mailha-begin\036" >&2; exec rsync "$@"' sh"""
 """The value of --rsync-path with a full login. rsync replaces the shell, so no text can follow."""
@@ -40,6 +40,11 @@ def frame(argv: Sequence[str]) -> str:
 def unframe(output: bytes) -> bytes:
     """Return the output of a framed command; all of `output` if the command has not started."""
     return output.split(BEGIN, 1)[-1].rsplit(END, 1)[0]
+
+
+def has_exited(output: bytes, code: int) -> bool:
+    """Return True if the stdout of a framed command shows that it has exited with this code."""
+    return END + b"%d;" % code in output
 
 
 def document(output: bytes, form: str) -> bytes:

@@ -221,8 +221,8 @@ class Node:
             close_shared(self._machine, login)
             raise NodeUnreachable(str(login_text.no_reply(self.name, stdout + stderr)))
         result = _decode(code, login_text.unframe(stdout), login_text.unframe(stderr))
-        # Some programs exit with the same code as ssh. Their output is complete.
-        if code == ssh.SSH_FAILED and login_text.END not in stdout:
+        # Some programs exit with the same code as ssh.
+        if code == ssh.SSH_FAILED and not login_text.has_exited(stdout, code):
             raise NodeUnreachable(f"{self.name} does not answer: {_reason(argv, result)}")
         return result
 

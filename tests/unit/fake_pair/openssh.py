@@ -53,7 +53,7 @@ def ssh(machine, command):
         return failure(SSH_FAILED, "client_loop: send disconnect: Broken pipe")
     if line.startswith(frame):
         begin, end = login_text.BEGIN.decode(), login_text.END.decode()
-        return result._replace(stdout=begin + result.stdout + end)
+        return result._replace(stdout=f"{begin}{result.stdout}{end}{result.code};")
     return result
 
 
