@@ -109,7 +109,7 @@ def test_stopped_container_is_named_and_restarted_alone(lab, traffic):
     before = sh(lab, node, started)
     sh(lab, node, "docker stop club-postfix; ! mailha status --probe")  # one failure is not final
     status = task(lab, node, "status", "--probe")
-    assert status.returncode == 2 and "the container club-postfix is stopped" in words(status)
+    assert status.returncode == 4 and "the container club-postfix is stopped" in words(status)
     traffic.flows("after the restart")
     assert sh(lab, node, started) == before
 
