@@ -56,7 +56,7 @@ class Lab:
                  disks: Mapping[str, int] = {"kopano": 512, "mysql": 512},
                  layers: Sequence[Recipe] = (), post_seconds: float = 15.0,
                  provision: Iterable[Provision] = (), init: str = Plan.init,
-                 watchdogs: Sequence[str] = (), witness: str = "") -> None:
+                 watchdogs: Sequence[str] = (), witness: str = "", rented: bool = False) -> None:
         """Describe a lab; `up` builds it.
 
         name: distinguishes it from other labs; 1 to 10 of a-z, 0-9 and -.
@@ -70,6 +70,7 @@ class Lab:
         watchdogs: the nodes that have a /dev/watchdog. The lab then records `mounts`.
         witness: the name of a further machine with the same packages, sshd, and no cluster, shared
             disk, BMC or provision. Commands, power and cables work as for a node.
+        rented: each node has a /32 in the LAN, and the outside machine is its gateway.
         Raises plan.BadPlan for invalid names.
         """
         self.name = name
@@ -78,7 +79,7 @@ class Lab:
         below = [str(layer.place(suite, recipe)) for recipe in self._recipes]
         self._wanted = Plan(name, suite, str(image.place(suite)), tuple(nodes), dict(disks),
                             post_seconds, (str(self.places.suite), *below), init, tuple(watchdogs),
-                            witness)
+                            witness, rented)
         self._provision = list(provision)
 
     # -- life -------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ on a real machine.
 from __future__ import annotations
 
 import subprocess
+from pathlib import Path
 from typing import Collection, List
 
 from twonode.plan import FIRST_NODE_NUMBER, LAN, MANAGEMENT, NETWORKS, OUTSIDE_NUMBER, Network, Plan
@@ -42,6 +43,13 @@ def build_bridges() -> None:
             commands.append(f"addr add {network.address(OUTSIDE_NUMBER)}/24 dev {network.name}")
         commands.append(f"link set {network.name} up")
     run_ip(commands)
+
+
+def become_gateway() -> None:
+    """Make the outside machine forward packets in the LAN. It has no route out of the lab."""
+    for name, value in ((f"{LAN.name}/forwarding", "1"), (f"{LAN.name}/send_redirects", "0"),
+                        ("all/send_redirects", "0")):
+        Path("/proc/sys/net/ipv4/conf", name).write_text(value)
 
 
 def _mac(network: int, machine: int) -> str:
@@ -98,11 +106,20 @@ def set_reach(plan: Plan, process: int, other: str, reaches: bool) -> None:
 
 def configure_cards(plan: Plan, node: str) -> None:
     """Assign the addresses of the node's cards, from inside its network namespace."""
-    commands = ["link set lo up"]
+    run_ip(card_commands(plan, node))
+
+
+def card_commands(plan: Plan, node: str) -> List[str]:
+    """Return the commands of ip(8) that configure the node's cards."""
+    commands, is_rented = ["link set lo up"], plan.rented and node in plan.nodes
     for network in NETWORKS:
-        commands += [f"addr add {plan.address(node, network)}/24 dev {network.interface}",
+        prefix = 32 if is_rented and network is LAN else 24
+        commands += [f"addr add {plan.address(node, network)}/{prefix} dev {network.interface}",
                      f"link set {network.interface} up"]
-    run_ip(commands)
+    if is_rented:
+        commands.append(f"route add default via {LAN.address(OUTSIDE_NUMBER)} "
+                        f"dev {LAN.interface} onlink")
+    return commands
 
 
 def set_bmc_address(plan: Plan, node: str, present: bool) -> None:

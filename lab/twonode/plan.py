@@ -71,6 +71,7 @@ class Plan:
     init: str = "/lib/systemd/systemd"  # the program that a node's first process executes
     watchdogs: Tuple[str, ...] = ()     # the nodes that have a /dev/watchdog
     witness: str = ""                   # a further machine, which is in no cluster
+    rented: bool = False                # in the LAN, a node reaches only its gateway directly
 
     def __post_init__(self) -> None:
         """Refuse names that are not valid as host, interface and file names."""

@@ -60,6 +60,8 @@ class Supervisor:
     def start(self) -> None:
         """Start the networks, BMCs and nodes, and accept requests."""
         network.build_bridges()
+        if self.plan.rented:
+            network.become_gateway()
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         listener.bind(str(self.places.control))
         listener.listen(64)

@@ -67,6 +67,8 @@ VALUES: Dict[str, Dict[str, str]] = {
     "mariadb": {"unit": "mysql", "socket": "/run/mysqld/mysqld.sock"},
     "postfix": {"queue_dir": "/srv/cyrus/postfix", "require_stonith": "false",
                 "manual_node": "alice"},
+    "address-command": {"ip": "192.0.2.10", "command": "/bin/true", "move_timeout": "60s",
+                        "outside_test": "true"},
     "site-mounts": {"kill_after": "2s"},
     "site-services": {"part": "jobs"},
 }

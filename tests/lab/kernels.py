@@ -19,6 +19,7 @@ from pathlib import Path
 from twonode import idracaccess, image, layer
 from twonode.lab import Lab
 from twonode.layer import Recipe
+from twonode.network import card_commands
 from twonode.plan import NETWORKS, Plan
 
 RELEASE = "forky"
@@ -134,11 +135,8 @@ class Kernels(Lab):
         """Install the kernel, the boot files and the lab's SSH key."""
         shutil.copytree(_kernel(), disk / KERNEL.lstrip("/"), symlinks=True)
         (disk / KERNEL.lstrip("/") / "usr/lib/uml/modules").rename(disk / "usr/lib/modules")
-        cards = ["link set lo up"]
-        for number, network in enumerate(NETWORKS):
-            cards += [f"link set vec{number} name {network.interface}",
-                      f"address add {self.plan.address(node, network)}/24 dev {network.interface}",
-                      f"link set {network.interface} up"]
+        cards = [f"link set vec{number} name {network.interface}"
+                 for number, network in enumerate(NETWORKS)] + card_commands(self.plan, node)
         key = subprocess.run(["ssh-keygen", "-y", "-f", disk / idracaccess.KEY.lstrip("/")],
                              check=True, stdout=subprocess.PIPE, text=True).stdout
         for path, text, mode in (

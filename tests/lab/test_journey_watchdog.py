@@ -1,22 +1,28 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The journey of a pair with BMCs that gets and drops watchdogs, and switches over by schedule."""
+"""The journey of a rented pair that gets and drops watchdogs, and switches over by schedule.
+
+The nodes share only private networks, and only the provider can move the floating address.
+"""
 
 from __future__ import annotations
 
 import json
+import re
 import time
 
 import pytest
 
-from bare_machines import set_up_unattended
+from bare_machines import ADDRESS, set_up_unattended
 from journeys import healthy, messages_to, succeed
 from ledger import book
 from mailserver.sites import PASSWORD
 from mirrored import LONG_TIMEOUT, active, other, task
+from rented_pair import RESOURCE, WITH_COMMAND, provider_of
 from twonode.chassislog import POWER
+from twonode.provider import TOKEN
 from waiting import wait_for
 from watchdog_setup import (ANNA, HANDED_OVER, WITH_WITNESS, WITNESS, change, follow, has_sbd,
-                            mounted, plug_in, prepare_witness, pull_plug,
+                            mounted, plug_in, prepare_witness,
                             require_one_mount_at_a_time, resets, shop, wait_for_both,
                             wait_for_votes, write_answers)
 from whole_sites import check, sh, succeeds, words
@@ -24,6 +30,8 @@ from whole_sites import check, sh, succeeds, words
 pytestmark = [pytest.mark.journey, pytest.mark.timeout(3600)]
 
 CONFIGURATION = "cibadmin --query --scope configuration"
+
+SERVERS = "cat /run/dovecot/master.pid /var/spool/postfix/pid/master.pid"
 
 PROBE = "probe@shop.example"
 
@@ -40,9 +48,15 @@ systemctl enable --quiet --now archive.timer
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with shop("wd") as lab:
+    with shop("wd", rented=True) as lab:
         book.install_on_witness(lab)
         yield lab
+
+
+@pytest.fixture(scope="module")
+def provider(lab):
+    with provider_of(lab) as provider:
+        yield provider
 
 
 @pytest.fixture(scope="module")
@@ -56,9 +70,11 @@ def restarted(lab, since):
             if (entry.who, entry.what) == (POWER, "off")]
 
 
-def test_setup_creates_a_pair_without_watchdogs(lab):
+def test_setup_creates_a_pair_without_watchdogs(lab, provider):
     sh(lab, "alice", TEST_MAILBOX_AND_JOB)
-    assert set_up_unattended(lab).returncode == 0
+    provider.errors = [429]
+    assert set_up_unattended(lab, WITH_COMMAND).returncode == 0
+    assert provider.requests == ["alice", "alice", "alice", "bob", "alice"]
 
 
 def test_witness_refuses_shell_pair_node_and_second_cluster(lab):
@@ -66,8 +82,8 @@ def test_witness_refuses_shell_pair_node_and_second_cluster(lab):
     assert first_run.returncode == 1 and "Note: a node that loses both" in first_run.stdout
     line = prepare_witness(lab, first_run)
     assert "a node of the pair" in sh(lab, "bob", f"! {line} 2>&1")
-    assert "another cluster with the name" in sh(
-        lab, WITNESS, f"! {line.replace('alice=198.51.100.11', 'dave=198.51.100.21')} 2>&1")
+    foreign = re.sub(r"alice=[\d.]+", "dave=198.51.100.21", line)
+    assert "another cluster with the name" in sh(lab, WITNESS, f"! {foreign} 2>&1")
     login = "ssh -i /var/lib/mailha/setup/key -o UserKnownHostsFile=/var/lib/mailha/setup/" \
         f"known_hosts {WITNESS}"
     assert "may only fetch the CA" in sh(lab, "alice", f"! {login} id </dev/null 2>&1")
@@ -86,9 +102,63 @@ def test_watchdogs_are_tested_and_enabled_with_one_switchover(lab, traffic):
     wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
 
 
-def test_mail_fails_over_after_pulled_plug(lab, traffic):
-    plug_in(lab, pull_plug(lab, traffic))
+def test_mail_fails_over_once_after_pulled_plug_with_a_slow_provider(lab, traffic, provider):
+    begin, node = time.time(), active(lab)
+    survivor = other(lab, node)
+    provider.delay, provider.requests = 45, []
+    traffic.flows("before the plug is pulled")
+    lab.pull_plug(node)
+    fault = time.time()
+    wait_for("the request", lambda: provider.requests, timeout=LONG_TIMEOUT)
+    # The node returns while the provider works, so that a second failover would be possible.
+    plug_in(lab, node)
+    print(f"{node}: {traffic.pause_since(fault):.0f} s without mail")
+    provider.delay = 0
     wait_for_votes(lab)
+    assert active(lab) == survivor and mounted(lab, begin) == provider.requests == [survivor]
+    assert restarted(lab, begin) == [node] and "Failed Resource" not in sh(lab, node, "crm_mon -1")
+
+
+def set_move_timeout(lab, seconds):
+    sh(lab, "alice", f"crm_resource -r {RESOURCE} -p move_timeout -v {seconds}")
+    sh(lab, "alice", "crm_resource --wait")
+
+
+def test_switchover_goes_back_if_the_provider_is_dead(lab, traffic, provider):
+    set_move_timeout(lab, 10)
+    begin, node = time.time(), healthy(lab)
+    standby = other(lab, node)
+    provider.is_dead = True
+    result = task(lab, node, "switchover", "--yes")
+    assert result.returncode == 1 and f"has not moved {ADDRESS} to {standby}; the mail services " \
+        f"are running on {node} again; see" in words(result)
+    traffic.flows("after the return")
+    assert mounted(lab, begin) == [standby, node] and not restarted(lab, begin)
+    assert not succeeds(lab, standby, "pgrep -x curl")
+
+
+def test_dead_provider_is_critical_and_fences_no_node(lab, traffic, provider):
+    begin, node = time.time(), active(lab)
+    standby, servers = other(lab, node), sh(lab, node, SERVERS)
+    provider.route(standby)     # it carries out the switchover's request after all
+    wait_for("the degraded resource", lambda: f"the command for {ADDRESS}" in sh(
+        lab, node, "crm_mon -1"))
+    sh(lab, standby, "systemctl restart mailha-watch")
+    for name in lab.plan.nodes:
+        report = json.loads(task(lab, name, "status", "--json").stdout)
+        assert report["state"] == "critical" and ADDRESS in report["summary"]
+    provider.is_dead = False
+    traffic.flows("when the provider is back")
+    assert not restarted(lab, begin) and sh(lab, node, SERVERS) == servers
+    set_move_timeout(lab, 120)
+
+
+def test_token_is_only_in_a_file_for_root(lab):
+    output = f"/run/mailha/address-command/{RESOURCE}.output"
+    assert sh(lab, active(lab), f"grep -q {TOKEN} {output}; stat -c %a {output}") == "600"
+    for node in lab.plan.nodes:
+        assert TOKEN not in sh(lab, node, "cibadmin --query; journalctl")
+        assert not sh(lab, node, f"grep -rls {TOKEN} /var/log /var/lib/mailha/setup || :")
 
 
 def test_frozen_node_is_reset_by_its_watchdog(lab, traffic):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A pair with a real DRBD, softdog and a witness, and without BMCs.
+"""A rented pair: private networks, a real DRBD, softdog, a witness, a provider, and no BMCs.
 
 Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
@@ -15,8 +15,10 @@ from bare_machines import booted, let_in, machines, set_up_unattended
 from kernels import Kernels
 from mailserver.recipe import DOVECOT
 from mirrored import LONG_TIMEOUT, active, disable_throttling, other, query, wait_for_both_copies
+from rented_pair import WITH_COMMAND, provider_of
 from test_kernels_dovecot import traffic  # noqa: F401 (a fixture)
 from twonode.layer import Recipe
+from twonode.plan import LAN
 from waiting import wait_for
 from watchdog_setup import (WITH_WITNESS, WITNESS, plug_in, prepare_witness, pull_plug,
                             wait_for_votes)
@@ -35,13 +37,13 @@ BOOT = "cat /proc/sys/kernel/random/boot_id"
 
 
 @pytest.fixture(scope="module")
-def lab(image):
+def rented(image):
     with machines("kw", dovecot_site.package_defaults, disks={"mail": 128}, layers=(SOFTWARE,),
-                  kind=Kernels, witness=WITNESS) as lab:
+                  kind=Kernels, witness=WITNESS, rented=True) as lab, provider_of(lab) as provider:
         def call(*lines):
             return set_up_unattended(lab, "fencing: none", *WITH_WITNESS, "disk.alice: data",
                                      "disk.bob: data", "reset.alice: yes", "reset.bob: yes",
-                                     *lines, disk="drbd")
+                                     WITH_COMMAND, *lines, disk="drbd")
 
         lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
         for node in lab.plan.nodes:
@@ -57,7 +59,23 @@ def lab(image):
         assert result.returncode == 0 \
             and "Dovecot is running in the cluster, on alice" in result.stdout
         disable_throttling(lab)
-        yield lab
+        yield lab, provider
+
+
+@pytest.fixture(scope="module")
+def lab(rented):
+    return rented[0]
+
+
+def test_pulled_plug_with_a_slow_provider_causes_one_failover(rented, traffic, monkeypatch):
+    lab, provider = rented
+    assert LAN.prefix not in sh(lab, "alice", "drbdadm dump; grep _addr /etc/corosync/corosync.conf")
+    wait_for_votes(lab)
+    monkeypatch.setattr(provider, "delay", 45)
+    provider.requests.clear()
+    node = pull_plug(lab, traffic)
+    plug_in(lab, node)
+    assert provider.requests == [wait_for_both_copies(lab)] == [other(lab, node)]
 
 
 def test_split_resets_standby_and_mail_keeps_running(lab, traffic):

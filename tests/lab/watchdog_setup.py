@@ -30,10 +30,10 @@ def hide_hypervisor(lab, node):
 
 
 @contextlib.contextmanager
-def shop(suffix):
+def shop(suffix, **options):
     """Start a site on alice, an empty bob, a small shared disk, and a third machine."""
     with site(suffix, FOR_WITNESSED_TOWN, SHOP, disks={"sbd": 16}, watchdogs=("alice", "bob"),
-              witness=WITNESS) as lab:
+              witness=WITNESS, **options) as lab:
         for node in lab.plan.nodes:
             hide_hypervisor(lab, node)
         yield lab

@@ -24,7 +24,8 @@ TYPE_CHECKING = False       # importing typing would double the cost of meta-dat
 if TYPE_CHECKING:
     from typing import Any
 
-AGENT_MODULES = {"config-sync": "mailha.sync.agent",
+AGENT_MODULES = {"address-command": "mailha.site.address_agent",
+                 "config-sync": "mailha.sync.agent",
                  "cyrus-storage": "mailha.products.cyrus.storage_agent",
                  "fencing-guard": "mailha.cluster.guard", "site-mounts": "mailha.site.mounts_agent",
                  "site-services": "mailha.site.services_agent"}

@@ -16,6 +16,7 @@ from mailha.cluster.pacemaker import Status
 from mailha.cluster.quorum import QuorumVotes
 from mailha.node.machine import Machine
 from mailha.site import service
+from mailha.site.routed import RoutedAddress
 from mailha.site.service import MailService
 
 LINK_STATUS_COMMAND = ("/usr/sbin/corosync-cfgtool", "-s")
@@ -37,6 +38,7 @@ class Situation:
     power: the power states that the fencing devices report.
     ballot: the votes that Corosync counts now; None if the cluster has neither a witness (a
         quorum device) nor an sbd disk.
+    routed: the addresses that a command moves.
     """
 
     here: str
@@ -51,6 +53,7 @@ class Situation:
     tested_devices: str = ""
     power: Sequence[PowerReading] = ()
     ballot: QuorumVotes | None = None
+    routed: Sequence[RoutedAddress] = ()
 
     @functools.cached_property
     def service(self) -> MailService | None:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 import mailha
 from mailha.check import (addresses, cluster, config_sync, disks, fencing, flow, mailboxes, nodes,
-                          ports, power, reboot, services, space, watchdog)
+                          ports, power, reboot, routed, services, space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.collecting import collect, collect_quickly, read_text
 from mailha.check.node import Facts, parse
@@ -24,6 +24,7 @@ from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.pair.paths import TESTED_DEVICES
 from mailha.products.catalog import mail_servers
+from mailha.site.routed import read as read_routed
 from mailha.sync import link, peers, ssh
 
 PACEMAKER, COROSYNC = "pacemaker.service", "corosync.service"
@@ -126,7 +127,7 @@ def read_situation(machine: Machine) -> Situation:
 def cluster_findings(situation: Situation) -> list[Finding]:
     """Return the findings based on Pacemaker, Corosync, the disks and the last probe."""
     return [*flow.find_problems(situation), *watchdog.cluster_findings(situation),
-            *fencing.find_problems(situation),
+            *fencing.find_problems(situation), *routed.find_problems(situation),
             *disks.find_problems(situation), *services.find_problems(situation),
             *space.mail_disk_findings({node: facts.space
                                        for node, facts in situation.facts.items()})]
@@ -185,7 +186,8 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
         else collect(machine, cib, here, mailha.__version__)
     situation = Situation(here, cib, status, {here: facts},
                           corosync=read_text(machine, stonith.COROSYNC),
-                          tested_devices=read_text(machine, TESTED_DEVICES))
+                          tested_devices=read_text(machine, TESTED_DEVICES),
+                          routed=read_routed(machine, cib, status))
     try:
         situation.links = cluster.links(machine, timeout)
         if situation.votes.device_votes or watchdog.sbd_devices(cib):

@@ -49,6 +49,8 @@ MODULES = {
     "queue_mounts": "mailha.steps.queue_mounts",
     "renumbering": "mailha.steps.renumbering",
     "replace": "mailha.tasks.replace.plan",
+    "routed": "mailha.tasks.setup.steps.routed",
+    "routed_questions": "mailha.tasks.setup.routed_questions",
     "rpm": "mailha.steps.rpm",
     "senders": "mailha.site.senders",
     "single": "mailha.tasks.setup.steps.single",

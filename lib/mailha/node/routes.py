@@ -25,6 +25,9 @@ def interface_for(machine: Machine, address: str) -> str:
     for name, own, prefix in _addresses(machine, wanted.version):
         if wanted in ipaddress.ip_network(f"{own}/{prefix}", strict=False):
             return name
+    # A provider's address is in no network of the machine, and arrives by the default route.
+    if route := re.search(r" dev (\S+)", _ip(machine, "route", "get", STRANGER[wanted.version])):
+        return route[1]
     raise errors.Failed(f"no interface is in the network of {address}")
 
 

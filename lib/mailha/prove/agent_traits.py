@@ -11,7 +11,9 @@ import fnmatch
 import re
 from typing import Mapping
 
-ADDRESSES = ("IPaddr*", "IPv6addr", "awsvip", "awseip", "aws-vpc*", "gcp-vpc*")
+from mailha.cluster.cloud_agents import ADDRESS_MOVERS
+
+ADDRESSES = ("IPaddr*", "IPv6addr", "aws-vpc*", "gcp-vpc*", *ADDRESS_MOVERS)
 """Agents that manage the addresses that clients connect to."""
 
 FRONT_ENDS = ("apache*", "httpd*", "nginx*", "haproxy*", "squid*", "varnish*", "pound")
@@ -23,7 +25,7 @@ FILE_SERVERS = ("nfsserver", "nfs-server*", "nfs-kernel-server*", "smb*", "iSCSI
 STATELESS = (
     # addresses, routes, and their equivalents in clouds
     *ADDRESSES, "IPsrcaddr", "SendArp", "Route", "VIPArip", "portblock", "iface-*",
-    "azure-lb", "gcp-pd-move", "dnsupdate",
+    "openstack-info", "gcp-pd-move", "dnsupdate",
     # agents that monitor the node or send notifications
     "ping", "pingd", "ethmonitor", "ClusterMon", "MailTo", "SysInfo", "Health*", "NodeUtilization",
     "fencing-guard", "cyrus-storage", "config-sync",

@@ -10,6 +10,7 @@ from typing import Callable, Collection, Iterator, NamedTuple, Sequence
 
 from mailha.cluster import constraints
 from mailha.cluster.cib import Cib, Resource, all_resources
+from mailha.cluster.cloud_agents import ADDRESS_MOVERS
 from mailha.cluster.disks import FILESYSTEM, filesystems
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.cluster.pacemaker import Status
@@ -93,6 +94,7 @@ def resources(cib: Cib, server: str) -> BackupResources:
                 if resource.identifier not in (*needed_by_disks, *jobs)
                 and resource.agent not in _NON_SERVICE_AGENTS
                 and not addresses.stays_during_backup(resource)
+                and resource.type not in ADDRESS_MOVERS
                 and resource.type != FENCING_GUARD.name and resource.standard != "stonith"]
     return BackupResources(members, disks, services, jobs)
 

@@ -23,7 +23,7 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
 from mailha.services import contents
 from mailha.services.contents import MTA, SERVICES_AGENT, Contents
-from mailha.site import addresses
+from mailha.site import address_move, addresses
 from mailha.site.addresses import FloatingAddress
 from mailha.site.devices import FencingDevice
 from mailha.site.docker import engine
@@ -55,6 +55,7 @@ class Site:
     active: the active node, or "" while the site is stopped.
     addresses: the floating addresses, the main one first.
     address_last: True if the main address starts after the mail server.
+    address_command: the resource that makes a provider route the main address.
     volumes: the mail disks.
 
     server: the mail server's resources in start order, the server itself last.
@@ -96,6 +97,7 @@ class Site:
     address_last: bool = False
     watchdog: str = ""
     sbd_disk: str = ""
+    address_command: Primitive | None = None
 
     @property
     def address(self) -> FloatingAddress:
@@ -148,6 +150,8 @@ class Site:
             else:
                 entry = {"resource": asdict(address.resource), "is_required": address.is_required}
                 members.setdefault("more_addresses", []).append(entry)
+        if not self.address_command:
+            del members["address_command"]
         members["contents"] = self.contents.to_json()
         return json.dumps(members)
 
@@ -161,7 +165,7 @@ class Site:
         for entry in members.pop("more_addresses", ()):
             floating.append(FloatingAddress(Primitive(**entry["resource"]), entry["is_required"]))
         members["addresses"] = tuple(floating)
-        for name in ("database", "mta"):
+        for name in ("database", "mta", "address_command"):
             if members.get(name):
                 members[name] = Primitive(**members[name])
         for node, devices in members["fencing"].items():
@@ -230,6 +234,7 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
     database = next(filter(MARIADB.runs, members), None)
     mta = next(filter(is_mta, all_resources(running)), None)
     sync = _first_resource(running, SYNC)
+    mover = _first_resource(running, address_move.AGENT)
     watchdog, sbd_disk = watchdog_of(running)
     required = needed_by(running, [server.identifier, floating[0].identifier])
     return Site(
@@ -254,6 +259,7 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
         address_last=_is_later_in_group(floating[0], server, members),
         watchdog=watchdog,
         sbd_disk=sbd_disk,
+        address_command=_to_primitive(mover) if mover else None,
     )
 
 

@@ -115,6 +115,9 @@ def new_pair(site: Site, *, old: bool) -> Patch:
         tie_address(patch, site, address.name)
         patch.order(address.name, site.contents.resource(SERVICES), "Optional")
     _add_jobs(patch, site)
+    if site.address_command:
+        patch.companion(site.address_command)
+        patch.follow(site.address_command.name, site.address.name)
     if site.mirror:
         _add_mirror(patch, group, site.mirror)
     _add_sync(patch, site)

@@ -72,6 +72,10 @@ def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, 
          ) -> FlowPart:
     """Return the line that shows the result of the last probe, or why there is none."""
     node = service.node(situation.status)
+    for address in situation.routed:
+        if address.is_unreachable:      # the probe cannot see that: it reaches its own interface
+            return FlowPart(CRITICAL, address.problem, probed[0].time if probed else None,
+                            probed[0].tests if probed else [])
     if probed:
         result, age = probed
         state, text = result.verdict()

@@ -9,7 +9,7 @@ from mailha.common import errors
 from mailha.flow.result import CRITICAL
 from mailha.node.machine import Machine
 from mailha.site import watch_settings
-from mailha.status import gather, report
+from mailha.status import gather, report, routed
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
 from mailha.sync import ssh
@@ -33,12 +33,16 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
 
     probe: run a new probe and comparison.
     hardware: also query the BMCs.
-    here: do not query the active node.
+    here: do not query the other node.
     Raises errors.Failed.
     """
     settings, _ = watch_settings.read(machine)
     view = gather.read_view(machine)
     result, query_error = None, ""
+    if isinstance(view, View) and probe:
+        for address in view.situation.routed:
+            if not here or address.node != view.situation.here:
+                routed.test_now(machine, address)
     if isinstance(view, View) and view.is_serving and probe:
         gather.refresh(machine, view, settings, by_hand=True)
         view = gather.read_view(machine)

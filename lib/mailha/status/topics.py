@@ -25,7 +25,7 @@ GRACE_PERIOD = 15 * 60.0
 NO_FAILOVER = "no failover is possible"
 
 _NODE_AWAY = (catalog.NODE_OFFLINE, catalog.NODE_STANDBY, catalog.NO_CLUSTER)
-_MAIL_DOWN = (catalog.NOT_RUNNING, catalog.STOPPED, catalog.QUORUM)
+_MAIL_DOWN = (catalog.NOT_RUNNING, catalog.STOPPED, catalog.QUORUM, catalog.ADDRESS_UNREACHABLE)
 _FROM_MONITORS = (catalog.DEGRADED, catalog.GUARD_DEGRADED, catalog.SYNC_DEGRADED)
 
 

@@ -24,7 +24,7 @@ from mailha.findings.finding import Finding
 from mailha.flow import result
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history, watch_settings
+from mailha.site import history, routed, watch_settings
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, gather, parts, prometheus, text, topics
 from mailha.status.gather import View
@@ -47,6 +47,12 @@ def run(machine: Machine, log: Log) -> View | Finding:
     """
     settings, _ = watch_settings.read(machine)
     view = gather.read_view(machine)
+    if isinstance(view, View):
+        for address in view.situation.routed:
+            try:
+                routed.watch(machine, address, view.situation.here, log)
+            except errors.MailhaError as error:
+                log(str(error))
     if isinstance(view, View) and view.is_serving:
         try:
             _record_failover(machine, view)

@@ -275,6 +275,8 @@ class WaitForSite(Step):
             )
         self.node.remove(STOPPED)
         Cluster(self.node).delete("rsc_location", render.first_start_name(self._site))
+        if self._site.address_command:
+            return ""  # clients must still wait for the provider
         return f"Clients are being served again, at {self._site.ip}."
 
     def _is_serving(self) -> bool:

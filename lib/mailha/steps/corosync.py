@@ -69,8 +69,8 @@ def cards(host: Node) -> list[NetworkCard]:
             if info.get("local") and not info.get("secondary"):
                 interface = ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}")
                 addresses.append(NetworkCard(link["ifname"], interface))
-    default_interface = _default_route(host).get("dev", "")
-    return sorted(addresses, key=lambda card: card.name != default_interface)
+    first = default_interface(host)
+    return sorted(addresses, key=lambda card: card.name != first)
 
 
 def common_networks(hosts: Sequence[Node]) -> list[CommonNetwork]:
@@ -108,6 +108,11 @@ def _external_cards(host: Node) -> list[NetworkCard]:
 def gateway(host: Node) -> str:
     """Return the gateway of a machine's default route, "" if it has none."""
     return _default_route(host).get("gateway", "")
+
+
+def default_interface(host: Node) -> str:
+    """Return the interface of a machine's default route, "" if it has none."""
+    return _default_route(host).get("dev", "")
 
 
 def _default_route(host: Node) -> dict[str, str]:

@@ -15,10 +15,13 @@ from mailha.cluster.pacemaker import DEGRADED, Failure
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.waiting import wait_until
+from mailha.site import address_move
 from mailha.site.model import SYNC
 from mailha.site.service import MailService
+from mailha.status import routed
 from mailha.status.gather import View
-from mailha.steps.placement import MailPlacement, describe, pending_switchover
+from mailha.steps.mail_flow import FlowStopped
+from mailha.steps.placement import MailPlacement, MovedBack, describe, pending_switchover
 from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep
 from mailha.steps.step import Step
 from mailha.sync import ssh
@@ -79,10 +82,17 @@ class FinishSync(ClusterStep):
 
 
 class SwitchOverTo(ClusterStep):
-    """Switch over to a node. If the mail services cannot start there, they move back."""
+    """Switch over to a node. If the mail services cannot start there, they move back.
 
-    def __init__(self, machine: Machine, service: MailService, target: str) -> None:
+    They also move back if the provider does not route the address there.
+    is_update: the old node may have older software, so the Safeguard decides on that return.
+    """
+
+    def __init__(
+        self, machine: Machine, service: MailService, target: str, *, is_update: bool = False
+    ) -> None:
         super().__init__(machine)
+        self._is_update = is_update
         self.title = f"switch over to {target}"
         self._service = service
         self._target = target
@@ -95,7 +105,26 @@ class SwitchOverTo(ClusterStep):
 
     def apply(self) -> str:
         """Switch over, and wait. Raises errors.Failed with the cause if the start fails."""
-        return MailPlacement(self.node, self._service.server).move(self._target)
+        placement = MailPlacement(self.node, self._service.server)
+        if not any(member.agent == address_move.AGENT for member in self._service.members):
+            return placement.move(self._target)
+        origin = self._service.node(self._status())
+        was_unreachable = any(address.is_unreachable for address in routed.read(self._machine))
+        remark = placement.move(self._target)
+        late = routed.wait_for_arrival(self._machine)
+        if late is None:
+            return remark
+        reason = f"after {late.timeout:g} s, {late.problem}"
+        remedy = f"see {address_move.output_file(late.resource)} on {self._target}"
+        if was_unreachable or not origin or origin == self._target:
+            raise errors.Failed(reason, remedy=remedy)
+        if self._is_update:
+            raise FlowStopped(reason, remedy=remedy)
+        placement.move(origin)
+        reason += f"; the mail services are running on {origin} again"
+        if late := routed.wait_for_arrival(self._machine):
+            reason += f", but {late.problem}"
+        raise MovedBack(reason, remedy=remedy)
 
 
 class WaitForSync(ClusterStep):

@@ -71,6 +71,8 @@ def collect(machine: Machine, service: ServiceSources) -> ProgramFacts:
 
 def _started_programs(service: ServiceSources) -> Iterator[tuple[str, int, str]]:
     """Yield each program or script, with the access that it needs and what starts it."""
+    for resource, command in service.address_commands.items():
+        yield command, os.X_OK, f"'{resource}'"
     commands = []
     for unit in service.units:
         if unit.get("RootDirectory") or unit.get("RootImage"):

@@ -7,7 +7,7 @@ import json
 import os
 import stat
 from contextlib import suppress
-from typing import Iterable, Iterator, NamedTuple, Sequence
+from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.check.site import has_site
 from mailha.cluster import disks
@@ -15,6 +15,7 @@ from mailha.cluster.cib import Cib, Resource
 from mailha.node.machine import Machine
 from mailha.services import contents
 from mailha.services.contents import Contents
+from mailha.site import address_move
 from mailha.site import units as site_units
 from mailha.sync.selection import select_site
 
@@ -50,6 +51,7 @@ class ServiceSources(NamedTuple):
     site_units: the names of the units that no product's agent starts.
     moving: the directories that are mounted only on the active node.
     owners: the uid of each directory of the site; empty in a pair without a site.
+    address_commands: the command of each resource that moves an address.
     """
 
     units: list[dict[str, str]]
@@ -57,6 +59,7 @@ class ServiceSources(NamedTuple):
     files: list[ConfigurationFile]
     moving: list[str]
     owners: dict[str, int]
+    address_commands: Mapping[str, str] = {}
 
 
 def read(machine: Machine, cib: Cib, resources: Sequence[Resource], product_units: Iterable[str],
@@ -76,8 +79,10 @@ def read(machine: Machine, cib: Cib, resources: Sequence[Resource], product_unit
         with suppress(OSError):         # a symbolic link, or just removed
             files.append(_read_file(machine, path))
     moving = [*site.mounts, *(disk.value("directory") for disk in disks.filesystems(cib))]
+    commands = {resource.identifier: resource.value("command") for resource in resources
+                if resource.agent == address_move.AGENT}
     return ServiceSources(units, names, files, [path.rstrip("/") for path in moving if path],
-                          _owners(machine, site) if site.mounts else {})
+                          _owners(machine, site) if site.mounts else {}, commands)
 
 
 def _owners(machine: Machine, site: Contents) -> dict[str, int]:

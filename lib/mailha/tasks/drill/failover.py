@@ -12,15 +12,15 @@ from mailha.cluster.cib import Cib, Resource
 from mailha.cluster.devices import configured_devices, ways_to_fence
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import local
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.site import addresses, service
 from mailha.site.service import MailService
 from mailha.steps.interruptions import Uninterrupted
-from mailha.steps.placement import MailPlacement
+from mailha.steps.switchover import SwitchOverTo
 
 DISK = "ocf:heartbeat:Filesystem"
 OMITTED_AGENTS = (
+    "ocf:mailha:address-command",
     "ocf:mailha:fencing-guard",
     "ocf:mailha:cyrus-storage",
     "ocf:mailha:config-sync",
@@ -82,7 +82,7 @@ def cut_power(machine: Machine, cib: Cib, node: str) -> None:
 def move(machine: Machine, mail: MailService, target: str) -> None:
     """Switch over, and move back if the group does not start. Raises errors.Failed."""
     with Uninterrupted():
-        MailPlacement(local(machine), mail.server).move(target)
+        SwitchOverTo(machine, mail, target).apply()
 
 
 def has_moved(machine: Machine, mail: MailService, old_node: str) -> bool:

@@ -177,6 +177,11 @@ def _launch(machine: Machine, terminal: Terminal, site: model.Site, node: str) -
         "disk: it contains the passwords for the fencing devices, the alerts and the "
         "site."
     )
+    if site.address_command:
+        terminal.warn(
+            f"make sure that {site.address_command.parameters['command']} knows the new {node}: "
+            "the provider may have another id for it. Only the switchover proves that"
+        )
     if site.watchdog == model.WITNESS:
         terminal.warn(
             f"never boot the old {node} again: the witness cannot revoke its "

@@ -18,6 +18,7 @@ from mailha.site.addresses import FloatingAddress, new_ipv4
 from mailha.site.model import Pair
 from mailha.site.survey import SiteSurvey
 from mailha.steps.corosync import CommonNetwork
+from mailha.tasks.setup import routed_questions
 from mailha.tasks.setup.change_questions import NONE, validate_address
 from mailha.tasks.setup.steps import addresses
 
@@ -41,10 +42,12 @@ def ask(
             Question(
                 "address",
                 f"floating address for the mail clients, an unused one in {link.network}",
-                check=lambda text: _validate(link, text) or _validate_unused(nodes[0], text),
+                check=lambda text: (
+                    _validate(questions, nodes, link, text) or _validate_unused(nodes[0], text)
+                ),
             )
         )
-    elif problem := _validate(link, ip):
+    elif problem := _validate(questions, nodes, link, ip):
         raise errors.Failed(
             f"{site_survey.title} is configured for {ip}, but {problem}",
             remedy="configure it for an address that can move between the machines",
@@ -82,6 +85,8 @@ def ask(
             "gets no floating IPv6 address, so an AAAA record will not follow a "
             f"failover; {remedy}"
         )
+    if ipaddress.IPv4Address(ip or answers[0]) not in link.network:
+        return new_ipv4(group, ip or answers[0], 32, routed_questions.interface(nodes))
     names = {card.name for card in link.cards}
     return new_ipv4(
         group, ip or answers[0], link.network.prefixlen, names.pop() if len(names) == 1 else ""
@@ -153,14 +158,14 @@ def _validate_unused(node: Node, address: str) -> str:
     return ""
 
 
-def _validate(link: CommonNetwork, text: str) -> str:
+def _validate(questions: Questions, nodes: Sequence[Node], link: CommonNetwork, text: str) -> str:
     """Return the problem with a floating address, "" if there is none."""
     try:
         address = ipaddress.IPv4Address(text)
     except ValueError:
         return "that is not an IPv4 address"
     if address not in link.network:
-        return f"that is not in {link.network}"
+        return routed_questions.validate_outside(questions, nodes, text, str(link.network))
     if address in (link.network.network_address, link.network.broadcast_address):
         return f"that is not a host address in {link.network}"
     if address in [card.interface.ip for card in link.cards]:

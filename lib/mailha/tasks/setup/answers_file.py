@@ -6,8 +6,8 @@ from __future__ import annotations
 import re
 
 from mailha.console.questions import Questions, validate_yes_no
-from mailha.tasks.setup import (change_questions, inventory_screen, running_pair, timeout_question,
-                                watchdog_questions)
+from mailha.tasks.setup import (change_questions, inventory_screen, routed_questions, running_pair,
+                                timeout_question, watchdog_questions)
 from mailha.tasks.setup.steps import node_timeout
 
 HELP = """\
@@ -40,6 +40,9 @@ Each line of the answers file is "name: answer". Defaults are in parentheses.
   disk.NODE        with drbd: a machine's disk, partition or volume group
   address          the floating address for the mail clients
   address6         an additional floating IPv6 address (none)
+  address-command  the program that makes a provider move the address (none)
+  address-timeout  the longest time that the provider needs for that (120s)
+  address-test     whether the standby can connect to that address (yes)
   alert-to         email address for alerts, not on this mail server (none)
   alert-relay      HOST or HOST:PORT of an external relay for alerts (none)
   alert-user, alert-password  the login at that relay (none)
@@ -75,7 +78,8 @@ QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", HELP, re.MULTI
 
 YES_NO_QUESTIONS = ("cluster", "load", "reset.NODE", "selinux", "containers", "snaps",
                     running_pair.CONVERT,
-                    running_pair.POSTFIX, watchdog_questions.SOFTDOG, "close-ports")
+                    running_pair.POSTFIX, watchdog_questions.SOFTDOG, "close-ports",
+                    routed_questions.TEST)
 """The questions whose answer is yes or no."""
 
 
@@ -90,6 +94,8 @@ def validate(questions: Questions) -> None:
                             lambda _, text: text and watchdog_questions.validate_kind(text))
     questions.require_valid(timeout_question.ANSWER,
                             lambda _, text: text and node_timeout.timeout_error(text))
+    questions.require_valid(routed_questions.TIMEOUT,
+                            lambda _, text: text and routed_questions.validate_timeout(text))
     questions.require_valid("address", lambda _, text: text
                             and change_questions.validate_address(text, 4))
     questions.require_valid("address6", lambda _, text: "" if text in ("", change_questions.NONE)

@@ -18,7 +18,13 @@ from mailha.site.model import Pair, Site
 from mailha.steps import runner
 from mailha.steps.watchdog_config import WatchdogConfig, read_config
 from mailha.tasks import task, unit
-from mailha.tasks.setup import change, timeout_question, watchdog, watchdog_questions
+from mailha.tasks.setup import (
+    change,
+    routed_questions,
+    timeout_question,
+    watchdog,
+    watchdog_questions,
+)
 from mailha.tasks.setup.change import PairChange
 from mailha.tasks.setup.steps import addresses, node_timeout
 
@@ -87,6 +93,7 @@ class ChangeQuestions:
             answers = self._ask_at_terminal(site, node)
         else:
             answers = self._questions.given("")
+        routed_questions.require_unchanged(site, answers)
         unfinished, bmcs = self._change, change.bmcs(site)
         if self._questions.is_unattended:
             self._asks_watchdog = bool(unfinished.watchdog) or watchdog_questions.asks_for_change(

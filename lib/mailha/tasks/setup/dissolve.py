@@ -36,7 +36,7 @@ from mailha.site.model import PING, Pair
 from mailha.site.mounts_agent import REMOUNT
 from mailha.steps import cluster, docker, units, watchdog
 from mailha.steps.step import Step
-from mailha.tasks.setup.steps import addresses, single
+from mailha.tasks.setup.steps import addresses, routed, single
 from mailha.tasks.setup.steps.single import SingleMachine
 
 RECORD = f"{DIRECTORY}/undo.json"
@@ -98,6 +98,8 @@ def plan(pair: Pair) -> SingleMachine:
                 f"'{name}' is not running on {active.name}; nothing was changed",
                 remedy="'mailha status' shows why",
             )
+    if site.address_command and (problem := routed.wait_for_arrival(active, site.address_command)):
+        raise errors.Failed(f"{problem}; nothing was changed", remedy="'mailha status' shows why")
     drbd_resources = [
         resource.value("drbd_resource")
         for resource in all_resources(running)

@@ -53,6 +53,7 @@ from mailha.tasks.setup.steps import (
     ports,
     program_settings,
     rehearsal,
+    routed,
     transfer,
 )
 
@@ -153,6 +154,8 @@ def _steps_while_serving(
     yield transfer.FirstCopy(pair, copy)
     if pair.site.mirror:
         yield drbd.WaitForMirror(pair.active, pair)
+    if pair.site.address_command:
+        yield routed.TryAddressCommand(pair, pair.site.address_command)
     yield baseline.Baseline(pair, results, plan.own, plan.network)
     yield ports.CompareFirewalls(pair, may_close=plan.close_ports)
     # The first copy of the configuration is slow, so it runs while clients are still served.
@@ -183,6 +186,8 @@ def _steps_after_commit(pair: Pair) -> Iterator[Step]:
     yield transfer.SetAside(pair)
     yield cluster.LoadSite(pair)
     yield cluster.WaitForSite(pair)
+    if pair.site.address_command:
+        yield routed.WaitForAddress(pair, pair.site.address_command)
     yield program_settings.KeepReplaced(pair.active)
     for node in pair.nodes:
         yield local_mail.RelayLocalMail(node, pair, programs.rows_for_site(listed))
@@ -375,6 +380,8 @@ def roll_back(machine: Machine, say: Reporter) -> None:
             say(f"  warning: {name} failed to start; see 'journalctl -u {shlex.quote(name)}'")
     active.remove(contents.FILE, STOPPED)
     active.run(["sync"])
+    if warning := routed.roll_back(pair):
+        say(f"  warning: {warning}")
     data.unmount(site, active)
 
     def is_standby_stopped() -> bool:

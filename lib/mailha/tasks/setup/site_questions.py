@@ -32,6 +32,7 @@ from mailha.tasks.setup import (
     inventory_screen,
     move,
     network_questions,
+    routed_questions,
     timeout_question,
 )
 from mailha.tasks.setup.disk_questions import DiskQuestions
@@ -132,6 +133,9 @@ class SiteQuestions:
         contents = survey.contents(site_survey, contents._replace(address=address.ip), sources)
         pair = Pair(
             self._build_site(active, site_survey, contents, address, volumes), active, standby
+        )
+        pair.site.address_command = routed_questions.ask(
+            self._questions, pair, self._links[0].network, reuse=self._reuse
         )
         self._show_notes(pair)
         self._require_movable(pair, site_survey)

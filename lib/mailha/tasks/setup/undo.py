@@ -19,7 +19,7 @@ from mailha.steps import corosync, drbd, watchdog
 from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
 from mailha.tasks.setup import move
-from mailha.tasks.setup.steps import ports
+from mailha.tasks.setup.steps import ports, routed
 
 MARKER = "# Made by 'mailha setup'"
 """The beginning of a file that setup has written."""
@@ -36,6 +36,8 @@ def undo(hosts: Sequence[Node]) -> None:
     """
     for host in hosts:
         _require_unmoved(host)
+    for host, other in zip(hosts, hosts[::-1]):
+        routed.bring_back(host, other)
     for host in hosts:
         watchdog.remove(host)
         host.call(ports.remove)

@@ -64,7 +64,7 @@ class UpdateSteps:
         if pending_switchover(self._situation.cib, self._service):
             # An earlier switchover was interrupted. The target here is the node that is already
             # active, so this step only removes the leftover constraint.
-            yield SwitchOverTo(self._machine, self._service, self._active.name)
+            yield SwitchOverTo(self._machine, self._service, self._active.name, is_update=True)
         if not self._planned.is_resumed and not self._planned.differing:
             yield from self._finish_sync(self._active)
         for member in (self._standby, self._active):
@@ -126,7 +126,7 @@ class UpdateSteps:
             yield self._check_flow
 
     def _switch_to(self, member: Member) -> Iterator[Step]:
-        yield SwitchOverTo(self._machine, self._service, member.name)
+        yield SwitchOverTo(self._machine, self._service, member.name, is_update=True)
         if postponed := self._postponed[member.name]:
             yield Install(member.node, postponed, in_place=True, needs_reboot=False)
         yield self._check_flow

@@ -30,7 +30,7 @@ from mailha.site.model import Pair, Site
 from mailha.site.units import ports_of
 from mailha.steps import docker, units, users
 from mailha.steps.state import Uncommitted
-from mailha.tasks.setup.steps import accepted_mail, data
+from mailha.tasks.setup.steps import accepted_mail, data, routed
 from mailha.tasks.setup.steps.baseline import RehearsalResults
 from mailha.tasks.setup.steps.transfer import CopyState
 
@@ -139,6 +139,7 @@ class Rehearse(Uncommitted):
         for resource in _resources(self.site):
             self._start(resource, begin)
         require_listeners(self.node, self.site.contents, begin)
+        self._findings.reached = routed.rehearse(self.pair, self.node, self._findings.reached)
         self._require_ports()
         observed = self._findings.observed[self.node.name] = self.node.call(
             observation.banners,
@@ -214,7 +215,8 @@ class Rehearse(Uncommitted):
                 remedy="configure the services to listen on all addresses",
             )
         cloud_hint = (
-            "; if they are open, the network might not allow a floating address, as in most clouds"
+            "; if they are open, the network might not allow a floating address, as in most clouds "
+            "(see 'address-command')"
         )
         raise errors.Failed(
             f"{self._peer.name} cannot reach {target}",
