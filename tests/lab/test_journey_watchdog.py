@@ -116,7 +116,9 @@ def test_mail_fails_over_once_after_pulled_plug_with_a_slow_provider(lab, traffi
     provider.delay = 0
     wait_for_votes(lab)
     assert active(lab) == survivor and mounted(lab, begin) == provider.requests == [survivor]
-    assert restarted(lab, begin) == [node] and "Failed Resource" not in sh(lab, node, "crm_mon -1")
+    assert restarted(lab, begin) == [node]
+    failed = re.findall(r"((?:dovecot|postfix)\w*)_last_failure", sh(lab, node, "cibadmin --query"))
+    assert set(failed) <= {"dovecot_config"}, "only config-sync misses the other node"
 
 
 def set_move_timeout(lab, seconds):

@@ -14,7 +14,8 @@ from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Call
 NAMES = sorted(path.name for path in (Path(__file__).resolve().parents[2] / "agents").iterdir()
                if path.is_file())
 
-NEEDED = {"config-sync": {"profile": "bluemind"},
+NEEDED = {"address-command": {"ip": "192.0.2.11", "command": "/bin/true"},
+          "config-sync": {"profile": "bluemind"},
           "cyrus": {"ip": "192.0.2.11", "instance_root": "/srv/server1"},
           "postfix": {"queue_dir": "/srv/cyrus/postfix"}}
 """The required parameters, by agent."""

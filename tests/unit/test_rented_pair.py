@@ -4,11 +4,15 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 from fake_pair import serving_pair
 from fake_pair.provider import COMMAND, RESOURCE, FakeProvider
+from test_task_drill import drill
+from test_task_drill import pair as fenced_pair  # noqa: F401
 from test_task_setup import ADDRESS, SETUP, two_machines, without_scheduler  # noqa: F401
+from test_task_update import UPDATE, offering
 
 from mailha.alerts import delivery
 from mailha.products.product import Primitive
@@ -27,8 +31,8 @@ def rented_machines(answers=f"address-command: {COMMAND}\n"):
     return pair
 
 
-def rented_pair(outside_test="true"):
-    pair, patch = serving_pair(), Patch(old=False)
+def rented_pair(outside_test="true", base=None):
+    pair, patch = base or serving_pair(), Patch(old=False)
     FakeProvider(pair, pair.site.ip)
     parameters = {"ip": pair.site.ip, "command": COMMAND, "outside_test": outside_test}
     patch.companion(Primitive(RESOURCE, address_move.AGENT, [], parameters))
@@ -168,6 +172,21 @@ def test_failover_with_a_dead_provider_stays_and_is_critical_after_the_timeout(a
     assert report["state"] == report["flow"]["state"] == "critical"
     assert f"has not moved {pair.site.ip} to bob" in report["summary"]
     assert pair.site.ip in alerts[-1] and pair.cluster.active == "bob"
+
+
+def test_update_goes_back_if_the_address_does_not_follow():
+    pair = rented_pair(base=offering("pacemaker"))
+    pair.provider.refuses = lambda node: node == "bob"
+    assert f"has not moved {pair.site.ip} to bob" in fails(pair, UPDATE)
+    assert pair.cluster.active == "alice" and not pair.alice.boots
+
+
+def test_drill_counts_the_time_of_the_provider(fenced_pair):  # noqa: F811
+    pair = rented_pair(base=fenced_pair)
+    ready = pair.clock.monotonic() + 45
+    pair.provider.refuses = lambda node: pair.clock.monotonic() < ready
+    code, text = drill(pair)
+    assert code == 0 and int(re.search(r"no message was accepted for (\d+) s", text)[1]) >= 45
 
 
 def test_late_request_is_corrected():

@@ -83,7 +83,7 @@ def setting(parameters: Mapping[str, str], parameter: Parameter) -> Any:
 
 def read(machine: Machine, cib: Cib, status: Status) -> list[RoutedAddress]:
     """Return the state of each address that a command moves."""
-    found = []
+    addresses = []
     for resource in all_resources(cib):
         if resource.agent == address_move.AGENT:
             name, values = resource.identifier, resource.parameters()
@@ -94,8 +94,8 @@ def read(machine: Machine, cib: Cib, status: Status) -> list[RoutedAddress]:
                 setting(values, OUTSIDE_TEST),
                 min(status.places.get(name, set()).intersection(status.online), default=""),
             )
-            found.append(_with_attributes(machine, address))
-    return found
+            addresses.append(_with_attributes(machine, address))
+    return addresses
 
 
 def _with_attributes(machine: Machine, address: RoutedAddress) -> RoutedAddress:

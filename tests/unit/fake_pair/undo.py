@@ -11,6 +11,7 @@ from fake_pair.registry import on, program, run_unchanged
 from mailha.services.contents import SINGLE_UNIT
 from mailha.tasks.setup.steps import single
 
+run_unchanged("undo.restore_cluster_files")
 run_unchanged(
     "dissolve.recorded_units",
     "dissolve.guarded_units",

@@ -15,7 +15,8 @@ from mailha.findings.finding import CRITICAL, WARNING
 from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.flow.clients import REFUSED, ImapRefused
 from mailha.node.machine import Machine
-from mailha.site import history, watch_settings
+from mailha.site import address_move, history, watch_settings
+from mailha.status import routed
 from mailha.tasks.drill import failover, final_check, probe_messages, report, watchdog
 from mailha.tasks.drill.failover import TimelineEvent
 from mailha.tasks.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
@@ -50,6 +51,7 @@ class Drill:
     ) -> None:
         self._machine, self._inform, self._warn = machine, inform, warn
         self._switchover = switchover
+        self._routed_at = 0.0
         self._reasons = RefusalPrinter(machine.clock, inform)
         try:
             self._cib = cib.read(machine, failover.QUERY_TIMEOUT)
@@ -113,8 +115,13 @@ class Drill:
             events.append(
                 TimelineEvent(f"first {protocol} message accepted again", resumed, resumed)
             )
-        events.sort(key=lambda event: event.end)
         stopped, resumed = senders[0].outage(begin)
+        if self._routed_at:
+            events.append(
+                TimelineEvent("address routed by the provider", self._routed_at, self._routed_at)
+            )
+            resumed = max(resumed, self._routed_at)
+        events.sort(key=lambda event: event.end)
         return DrillReport(
             self.description, begin, events, resumed - stopped, len(accepted), lost
         ), refused
@@ -182,6 +189,7 @@ class Drill:
             if self._switchover:
                 failover.move(machine, self.service, self.target)
             self._wait_for_mail(senders, deadline)
+            self._wait_for_provider()
             machine.clock.sleep(EXTRA_DELIVERY_TIME)
         except KeyboardInterrupt:
             raise KeyboardInterrupt(
@@ -213,6 +221,13 @@ class Drill:
             self._reasons.report_senders(senders)
             if not moved_at and failover.has_moved(self._machine, self.service, self.old_node):
                 moved_at = clock.wall()
+
+    def _wait_for_provider(self) -> None:
+        """Wait for an address that a command moves. The active node reaches it even before."""
+        if any(member.agent == address_move.AGENT for member in self.service.members):
+            if late := routed.wait_for_arrival(self._machine):
+                raise errors.Failed(late.problem, remedy="'mailha status' shows what to do")
+            self._routed_at = self._machine.clock.wall()
 
     def _final_check(self, account: DrillAccount) -> tuple[list[str], list[str]]:
         """Test login and delivery from the previously active node; see final_check.wait()."""
