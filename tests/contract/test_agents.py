@@ -74,7 +74,8 @@ VALUES: Dict[str, Dict[str, str]] = {
 }
 """A valid value for every parameter of every agent."""
 
-NEEDED: Dict[str, Tuple[str, ...]] = {"config-sync": ("profile",),
+NEEDED: Dict[str, Tuple[str, ...]] = {"address-command": ("ip", "command"),
+                                      "config-sync": ("profile",),
                                       "cyrus": ("ip", "instance_root"), "postfix": ("queue_dir",)}
 """Parameters without which an agent refuses to start."""
 
