@@ -8,7 +8,8 @@ from two_machines import ADDRESS
 
 from mailha.common import errors
 from mailha.flow import delivery
-from mailha.tasks.setup.steps import addresses
+from mailha.products import programs
+from mailha.tasks.setup.steps import addresses, kept
 from mailserver import recipe
 from twonode import layer
 from twonode.pair import INTERFACE, NETWORK
@@ -70,3 +71,37 @@ def test_postfix_reads_its_changed_settings_and_delivers(machines):
     assert sent["result"] == delivery.STORED and "Received" in sent["headers"]
     refused = alice.node.call(delivery.send_test, recipient="unknown@mail.example.com", **site)
     assert refused["result"].startswith("is refused: 550 5.1.1")
+
+
+def test_postfix_transport_keeps_its_own_source_address(machines):
+    alice = machines.alice
+    alice.sh(f"ip address add {NEW}/24 dev {INTERFACE}")
+
+    def bind(settings):
+        alice.write("/etc/postfix/main.cf", f"{MAIN_CF}{settings}\n")
+        master = "".join(f"{name} unix - - n - - smtp\n" for name in ("smtp", "scan", "lists"))
+        alice.write("/etc/postfix/master.cf", f"{master} -o smtp_bind_address={NEW}\n")
+        alice.node.run_editor(programs.BIND_VARIABLES + programs.POSTFIX.bind, ADDRESS, "")
+        script = programs.CONFIGURE_VARIABLES + programs.POSTFIX.configure
+        alice.node.run_editor(script, ADDRESS, alice.address)
+        lines = alice.node.run(["postconf", "-P", "*/unix/smtp_bind_address"]).splitlines()
+        return {line.partition("/")[0]: line.split()[-1] for line in lines}
+
+    assert bind("") == {"smtp": ADDRESS, "scan": ADDRESS, "lists": NEW}
+    assert bind("content_filter = scan:[127.0.0.1]:10024") == {"smtp": ADDRESS, "lists": NEW}
+    assert bind(f"smtp_bind_address = {NEW}") == bind(f"inet_interfaces = {NEW}") == {"lists": NEW}
+    with pytest.raises(errors.Failed, match="give that filter its own transport"):
+        bind("content_filter = smtp:127.0.0.1:10024")
+
+
+def test_single_server_adds_an_address_only_if_the_other_machine_lacks_it(machines):
+    alice, bob = machines.alice, machines.bob
+    add = kept.ADDRESS_FUNCTIONS + 'address "$@"; has "$1"'
+    bob.sh("echo 1 | tee /proc/sys/net/ipv4/icmp_echo_ignore_all /proc/sys/net/ipv6/icmp/*_all")
+    alice.sh(f"ip address add 2001:db8::11/64 dev {INTERFACE} nodad")
+    for address, options in ((f"{NEW}/24", ""), ("2001:db8::7/64", "nodad")):
+        bob.sh(f"ip address add {address} dev {INTERFACE} {options}")
+        with pytest.raises(errors.Failed, match="another machine has it"):
+            alice.node.script(add, address, INTERFACE)
+        bob.sh(f"ip address delete {address} dev {INTERFACE}")
+        alice.node.script(add, address, INTERFACE)

@@ -95,11 +95,10 @@ class Traffic:
         sender.per_second = per_second
         sender.start()
 
-    def flows(self, when):
+    def flows(self, when, enough=0):
         """Wait until some more messages are acknowledged."""
-        before = len(self._sender.receipts)
-        wait_for(f"mail {when}", lambda: len(self._sender.receipts) >= before + self._enough,
-                 timeout=LONG_TIMEOUT)
+        wanted = len(self._sender.receipts) + (enough or self._enough)
+        wait_for(f"mail {when}", lambda: len(self._sender.receipts) >= wanted, timeout=LONG_TIMEOUT)
 
     def cut_power(self, lab, node):
         """Cut the power of a node while mail flows, and wait until the other node accepts mail."""

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The journey of a site with Postfix, Kopano (the stand-in) and MariaDB.
 
-Setup runs on the machine that has no mail yet.
+Setup runs on the machine that has no mail yet. The mail server keeps its two addresses, and a
+sender that knows only these runs from the first stage to the last.
 """
 
 from __future__ import annotations
@@ -9,11 +10,13 @@ from __future__ import annotations
 import pytest
 
 import bare_machines
+import kept_addresses
 import kopano_site
-from bare_machines import answer, answer_until_restart, booted, drill, log_in
-from journeys import back_up, healthy, messages_to, repeat_until_success, switch_over
+from bare_machines import ADDRESS, answer, answer_until_restart, booted, drill, log_in, prompts
+from journeys import back_up, healthy, messages_to, repeat_until_success, succeed, switch_over
+from kept_addresses import BOTH, NEW, SECOND, configure_network, holders, restart, sources
 from kopano.provision import USERS
-from mirrored import active, task
+from mirrored import active, other, task
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, words
 
@@ -23,6 +26,7 @@ pytestmark = pytest.mark.journey
 @pytest.fixture(scope="module")
 def lab(image):
     with kopano_site.single_server() as lab:
+        kept_addresses.give_old_addresses(lab, *BOTH)
         yield lab
 
 
@@ -32,24 +36,73 @@ def traffic(lab):
         yield sent
 
 
+@pytest.fixture(scope="module")
+def list_traffic(lab):
+    user = USERS[2]
+    with messages_to(lab, user.email, user.login, user.password, lambda: SECOND) as sent:
+        yield sent
+
+
+@pytest.fixture
+def serves_as_before(lab, traffic, list_traffic):
+    """Return a function that asserts that one node accepts and sends mail at both addresses."""
+    def require(node):
+        traffic.flows(f"at {ADDRESS}", 1)
+        list_traffic.flows(f"at {SECOND}", 1)
+        assert holders(lab, *BOTH) == {node}
+        assert sources(lab, node) == {"smtp": ADDRESS, "slow": ADDRESS, "relay": SECOND}
+    return require
+
+
 def message_arrives(lab, subject):
     user = USERS[0]
     bare_machines.message_arrives(lab, subject, user.email, user.login, user.password)
 
 
+def test_setup_offers_the_present_addresses_and_says_how_to_renumber(lab, serves_as_before):
+    serves_as_before("bob")
+    result = answer(lab, ["disk for the mail", "/dev/san-mail /dev/san-more"],
+                    ["address for the mail clients", ""])
+    assert result.returncode == 1 and len(["the other machine", *prompts(result)]) <= 12
+    assert (f"Remove {ADDRESS} and {SECOND} from the network's configuration of bob: "
+            f"{kept_addresses.NETWORK_FILE}.") in words(result)
+
+
+def test_address_that_comes_back_at_boot_is_refused(lab, serves_as_before):
+    configure_network(lab, NEW, SECOND)
+    restart(lab, "bob")
+    result = answer(lab)
+    assert result.returncode == 1 and f"{SECOND} came back when bob booted" in words(result)
+    assert not succeeds(lab, "bob", "test -e /etc/corosync/corosync.conf")
+    serves_as_before("bob")
+
+
 def test_power_cut_after_commit_loses_nothing(lab):
-    answer_until_restart(lab, ["disk for the mail", "/dev/san-mail /dev/san-more"])
+    configure_network(lab, NEW)
+    restart(lab, "bob")
+    assert not prompts(answer_until_restart(lab))
     assert "commit: from now on" in answer(lab, until=["rename the original directories"]).stdout
     lab.reset("bob")
     wait_for("bob after the power cut", lambda: booted(lab, "bob"))
 
 
-def test_setup_creates_a_working_pair(lab):
+def test_setup_creates_a_working_pair(lab, serves_as_before):
     result = answer(lab)
     assert result.returncode == 0 and "Kopano is running in the cluster, on bob" in result.stdout
     log_in(lab, USERS[0].login, USERS[0].password).logout()
     check_result = check(lab, "alice")
     assert check_result.returncode == 0, check_result.stdout
+    assert "DNS: no change is needed" in words(result)
+    assert not succeeds(lab, "bob", f"grep -Fe {ADDRESS} -e {SECOND} /etc/corosync/corosync.conf")
+    assert not sh(lab, "bob", "find /etc /usr/local -name 'mailha-keep-address*'")
+    serves_as_before("bob")
+
+
+def test_check_reports_a_node_that_would_get_the_address_back(lab):
+    configure_network(lab, NEW, ADDRESS)
+    result = check(lab, "alice")
+    configure_network(lab, NEW)
+    assert result.returncode and f"on bob assigns the floating address {ADDRESS}" in words(result)
 
 
 def test_mail_is_deferred_while_server_restarts(lab, traffic):
@@ -59,11 +112,12 @@ def test_mail_is_deferred_while_server_restarts(lab, traffic):
     message_arrives(lab, "meanwhile")
 
 
-def test_drill_loses_no_message(lab):
+def test_drill_loses_no_message(lab, serves_as_before):
     healthy(lab)
     output = drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email,
                    node="alice")
     assert " s  MariaDB\n" in output and " s  first SMTP message accepted again\n" in output
+    serves_as_before("alice")
 
 
 def test_mail_is_delivered_soon_after_switchover(lab):
@@ -73,10 +127,11 @@ def test_mail_is_delivered_soon_after_switchover(lab):
     message_arrives(lab, "after")
 
 
-def test_switchover_moves_the_database(lab, traffic):
+def test_switchover_moves_the_database(lab, traffic, serves_as_before):
     node = healthy(lab)
     switch_over(lab, traffic, node)
     assert not succeeds(lab, node, "pgrep -x mariadbd")
+    serves_as_before(other(lab, node))
 
 
 def test_backup_contains_a_dump_of_the_database(lab):
@@ -99,5 +154,14 @@ def test_status_reports_that_only_strangers_are_refused(lab):
     assert "a test message arrives" in words(task(lab, node, "status", "--all"))
 
 
-def test_no_acknowledged_message_is_lost(traffic):
+def test_undo_leaves_one_server_that_boots_with_both_addresses(lab, serves_as_before):
+    node = active(lab)
+    assert f"Kopano is running on {node} alone" in succeed(lab, node, "setup", "--undo", "--yes")
+    serves_as_before(node)
+    restart(lab, node)
+    serves_as_before(node)
+
+
+def test_no_acknowledged_message_is_lost(traffic, list_traffic):
     traffic.require_all()
+    list_traffic.require_all()

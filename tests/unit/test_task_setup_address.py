@@ -62,6 +62,17 @@ def test_addition_of_an_ipv6_address_is_continued():
         assert has_run(pair.alice, "postfix -c /etc/postfix reload")
 
 
+def test_addition_of_further_addresses_is_continued():
+    for pair in interrupted(sending_pair, SETUP, stdin=f"more-addresses\n{NEW} {NEW6}\n"):
+        assert all(pair.reach(address) is pair.alice for address in (OLD, NEW, NEW6))
+        for machine in (pair.alice, pair.bob):
+            listed = contents.read(machine)
+            assert (listed.address6, listed.more_addresses) == ("", [NEW, NEW6])
+            assert NEW6 not in machine.read(MASTER)
+    result = pair.run(SETUP, stdin=f"more-addresses\n{NEW6}\n")
+    assert result.code == 1 and f"cannot remove the address {NEW}" in result.err
+
+
 @pytest.mark.parametrize(
     "address, reason",
     [

@@ -53,6 +53,12 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from _duplicates(situation)
     yield from _on_wrong_node(situation)
     for node, facts in situation.facts.items():
+        for path, address in facts.boot_addresses.items():
+            yield Finding(
+                catalog.ADDRESS_AT_BOOT, WARNING,
+                f"{path} on {node} assigns the floating address {address}",
+                f"After its next boot, {node} takes clients from the active node.",
+                "remove the address from that file", node)
         if facts.old_addresses:
             yield Finding(
                 catalog.ADDRESS_OLD, WARNING,

@@ -30,7 +30,7 @@ from mailha.products.postfix import block_lists
 from mailha.products.product import ManagedResource, Product
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
-from mailha.site import address_files, service
+from mailha.site import address_files, boot_addresses, service
 from mailha.site.watch_settings import LINK
 from mailha.sync.cluster import addresses as floating_addresses
 
@@ -76,6 +76,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                       machine, cluster, facts),
                   lambda: _add_needs(machine, cluster, facts),
                   lambda: _add_old_addresses(machine, cluster, facts),
+                  lambda: _add_boot_addresses(machine, cluster, facts),
                   lambda: _add_sources(machine, cluster, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, cluster, products, facts.unknown))]
@@ -229,6 +230,11 @@ def _add_sources(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the source addresses. They serve only a note, so an error is ignored."""
     with contextlib.suppress(errors.MailhaError):
         facts.sources = routes.own_sources(machine, list(map(canonical, floating_addresses(cib))))
+
+
+def _add_boot_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
+    if mail := service.find(cib):
+        facts.boot_addresses = boot_addresses.find(machine, mail.addresses)
 
 
 def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:

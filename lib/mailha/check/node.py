@@ -98,6 +98,7 @@ class Facts:
     dangers: see mailha.check.settings.
     certificates, block_lists, logins, mailboxes, ports, site, watch: see the modules of that name.
     old_addresses: for each file, an address that setup wrote there and the cluster no longer uses.
+    boot_addresses: for each file, a floating address that it gives the node at boot.
     boot_delay: Corosync's start is delayed after a boot; None if the release has no such delay.
     boot_cycle: see mailha.cluster.boot_order.
     has_timer: mailha-watch.timer is enabled; None if the release has no such timer.
@@ -133,6 +134,7 @@ class Facts:
     site: SiteFacts = field(default_factory=SiteFacts)
     ports: PortFacts = field(default_factory=PortFacts)
     old_addresses: dict[str, str] = field(default_factory=dict)
+    boot_addresses: dict[str, str] = field(default_factory=dict)
     boot_delay: bool | None = None
     boot_cycle: list[str] = field(default_factory=list)
     has_timer: bool | None = None
@@ -185,6 +187,7 @@ def parse(document: str) -> Facts:
             site=SiteFacts(**_known_fields(SiteFacts, data.get("site", {}))),
             ports=PortFacts(**_known_fields(PortFacts, data.get("ports", {}))),
             old_addresses=dict(data.get("old_addresses", {})),
+            boot_addresses=dict(data.get("boot_addresses", {})),
             boot_cycle=list(data.get("boot_cycle", [])),
             boot_delay=data.get("boot_delay"), has_timer=data.get("has_timer"),
             probe=documents.load(ProbeResult, data["probe"]) if data.get("probe") else None,

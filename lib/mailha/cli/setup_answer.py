@@ -38,6 +38,8 @@ MODULES = {
     "holders": "mailha.tasks.setup.steps.holders",
     "homes": "mailha.steps.homes",
     "host_names": "mailha.steps.host_names",
+    "keeping": "mailha.tasks.setup.keeping",
+    "kept": "mailha.tasks.setup.steps.kept",
     "lock": "mailha.tasks.setup.lock",
     "mail_name": "mailha.tasks.setup.address_questions",
     "messages": "mailha.site.messages",

@@ -116,6 +116,7 @@ OWN_DISK_SPACE = Kind("own-disk-space", OWN, effects.NO_EFFECT)
 # Addresses
 ADDRESS_TWICE = Kind("address-twice", OWN, effects.MAY_NOT_SERVE)
 ADDRESS_INTERFACE = Kind("address-interface", OWN, effects.NODE_MAY_NOT_SERVE)
+ADDRESS_AT_BOOT = Kind("address-at-boot", OWN, effects.NO_EFFECT)
 ADDRESS_UNREACHABLE = Kind("address-unreachable", MAIL, effects.NO_EFFECT)
 ADDRESS_COMMAND = Kind("address-command", OWN, effects.MAY_NOT_SERVE)
 ADDRESS_API = Kind("address-api", OWN, effects.NO_EFFECT)

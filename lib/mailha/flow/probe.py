@@ -187,13 +187,16 @@ class _Probe:
     def _start_address_tests(self) -> None:
         offered = [port for port in self._ports
                    if port.number in ports.BANNER_PORTS and not port.is_restricted]
+        # A further address has its own purpose, so it need not offer the ports of the others.
+        further = contents.more_addresses(self._machine)
+        common = {port.number for port in offered if port.address not in further}
         for address in self._service.addresses[1:]:
             if not sockets.is_local(address, self._machine.sockets.local_addresses()):
                 # Pacemaker reports an address that has failed or is stopped.
                 self._result.tests.append(Outcome(ADDRESS, address, UNKNOWN,
                                                   f"{address} is not on this node"))
                 continue
-            for number in {port.number for port in offered}:
+            for number in () if address in further else common:
                 outcome = self._attempts.run(f"listen {address} {number}", partial(
                     ports.test_listener, address, number, self._ports))
                 if outcome.state != OK:

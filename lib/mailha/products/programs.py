@@ -27,7 +27,9 @@ class Program(NamedTuple):
         one of the site's units.
     configure: a script that runs on the active node before setup stops the site. It may print a
         warning.
-    files: patterns for the files that the script may change.
+    bind: a script that makes a running MTA send from $address and $address6, either of which may be
+        empty. It runs before the mail server gets a new address of its own.
+    files: patterns for the files that these scripts may change.
     standby: a script that prepares a node for the standby role. It runs on both nodes once the
         cluster is running the site.
     queues: patterns for the queue directories.
@@ -37,6 +39,7 @@ class Program(NamedTuple):
     units: Sequence[str] = ()
     agent: str = ""
     configure: str = ""
+    bind: str = ""
     files: Sequence[str] = ()
     standby: str = ""
     queues: Sequence[str] = ()
@@ -66,6 +69,7 @@ STANDBY_POSTFIX_FILE = f"{STANDBY_POSTFIX}/main.cf"
 TRUSTED_TABLE = "/etc/postfix/mailha-nodes.cidr"
 
 CONFIGURE_VARIABLES = "address=$1 nodes=$2\n"
+BIND_VARIABLES = "address=$1 address6=$2 nodes=\n"
 STANDBY_VARIABLES = "address=$1 origin=$2\n"
 """The first line of each kind of script, which names its arguments."""
 
@@ -78,18 +82,64 @@ postconf -c {STANDBY_POSTFIX} -e "myorigin = $origin" "recipient_canonical_maps 
 """
 """A script that makes the standby use the same address for "root" as the active node."""
 
+_POSTFIX_SOURCE = """\
+sending_instances() {
+    # A relay on this machine, such as a second instance, trusts only the loopback address.
+    for directory in $(postconf -h config_directory multi_instance_directories); do
+        case $(postconf -c "$directory" -xh relayhost | tr -d '[]') in
+        127.*|localhost|localhost:*|::1*) ;;
+        *) echo "$directory" ;;
+        esac
+    done
+}
+has_source() {    # TRANSPORT PARAMETER; sets $own
+    own=$(postconf -c "$directory" -xPh "$1/unix/$2" 2>/dev/null)
+    own=${own:-$(postconf -c "$directory" -xh "$2")}
+    if [ -z "$own" ]; then
+        # Postfix sends from inet_interfaces if that has only one address of the family.
+        case $2 in *6) family=: ;; *) family='^[0-9.]*$' ;; esac
+        own=$(postconf -c "$directory" -xh inet_interfaces | tr -s ', ' '\\n' | tr -d '[]' |
+            grep -vxE 'all|loopback-only' | xargs -r getent ahosts | cut -d ' ' -f 1 |
+            grep "$family" | sort -u | xargs)
+        case $own in *' '*|127.*|::1) own= ;; esac
+    fi
+    # A node's fixed address would not follow the mail.
+    case " 0.0.0.0 :: [::] $nodes " in *" ${own:-::} "*) return 1 ;; esac
+}
+set_source() {    # TRANSPORT PARAMETER ADDRESS
+    has_source "$1" "$2" && [ "$own" != "$3" ] || postconf -c "$directory" -P "$1/unix/$2=$3"
+}
+"""
+"""Shell functions that give a transport in $directory a source address, unless it has its own."""
+
 POSTFIX = Program(
     agent="postfix",
     files=(*POSTFIX_FILES, "/etc/postfix-*/master.cf", TRUSTED_TABLE),
-    configure="""\
-# Other mail servers check the address from which mail comes. A relay on this machine, such as a
-# second instance, trusts only the loopback address.
-for directory in $(postconf -h config_directory multi_instance_directories); do
-    case $(postconf -c "$directory" -xh relayhost | tr -d '[]') in
-    127.*|localhost|localhost:*|::1*) ;;
-    *) postconf -c "$directory" -P "smtp/unix/smtp_bind_address=$address" \\
-        "relay/unix/smtp_bind_address=$address" || : ;;
-    esac
+    bind=_POSTFIX_SOURCE
+    + """\
+leads_here() {    # TRANSPORT; a filter on this machine trusts only the loopback address
+    postconf -c "$directory" -Ph "$1/unix/smtp_send_xforward_command" 2>/dev/null | grep -qi yes ||
+        grep -rqIE "^[^#]*[[:space:]=]$1:\\[?(127\\.|localhost|::1)" "$directory"
+}
+for directory in $(sending_instances); do
+    for name in $(postconf -c "$directory" -M | awk '$2 == "unix" && $8 == "smtp" {print $1}'); do
+        if ! leads_here "$name"; then
+            [ -z "$address" ] || set_source "$name" smtp_bind_address "$address"
+            [ -z "$address6" ] || set_source "$name" smtp_bind_address6 "$address6"
+        elif [ "$name" = smtp ] && ! has_source smtp smtp_bind_address; then
+            echo "the transport 'smtp' in $directory also delivers to this machine, so it cannot" \\
+                "get a source address; give that filter its own transport in master.cf" >&2
+            exit 1
+        fi
+    done
+    ! postfix -c "$directory" status 2>/dev/null || postfix -c "$directory" reload
+done
+""",
+    configure=_POSTFIX_SOURCE
+    + """\
+# Other mail servers check the address from which mail comes.
+for directory in $(sending_instances); do
+    for name in smtp relay; do set_source $name smtp_bind_address "$address" || :; done
 done
 # By default, one refused connection delays all mail for five minutes, and the 20 parallel sessions
 # that follow crowd out others. Each LMTP transport has its own settings, named after it. They do
@@ -195,15 +245,8 @@ value() { $exim -bP "$1" | sed 's/^[^=]*= *//'; }
 spool=$(value spool_directory)
 """
 
-EXIM = Program(
-    units=("exim4.service", "exim.service"),
-    files=(
-        "/etc/exim4/exim4.conf",
-        "/etc/exim4/exim4.conf.localmacros",
-        "/etc/exim4/conf.d/main/000_mailha",
-        "/etc/exim/exim.conf",
-    ),
-    configure=_EXIM
+_EXIM_SETTINGS = (
+    _EXIM
     + """\
 config=$($exim -bP config_file)
 add() {
@@ -218,6 +261,28 @@ add() {
         edit "$config" prepend "$1 = $2"
     fi
 }
+"""
+)
+
+EXIM = Program(
+    units=("exim4.service", "exim.service"),
+    files=(
+        "/etc/exim4/exim4.conf",
+        "/etc/exim4/exim4.conf.localmacros",
+        "/etc/exim4/conf.d/main/000_mailha",
+        "/etc/exim/exim.conf",
+    ),
+    bind=_EXIM_SETTINGS
+    + """\
+sources=$address$address6
+[ -z "$address6" ] || sources="<; ${address:+$address ; }$address6"
+add REMOTE_SMTP_INTERFACE "$sources"
+for unit in exim4 exim; do ! systemctl is-active --quiet $unit || systemctl reload $unit; done
+$exim -bP transports | grep -q '^interface = .' ||
+    echo "warning: add 'interface = REMOTE_SMTP_INTERFACE' to Exim's smtp transports now"
+""",
+    configure=_EXIM_SETTINGS
+    + """\
 # Without primary_hostname, Exim takes its name and its local domains from the node.
 add primary_hostname "$(value primary_hostname)"
 # This file exists only underneath the mount, so only the standby queues its local mail.

@@ -165,6 +165,14 @@ def directories(machine: Machine) -> list[str]:
         return []
 
 
+def more_addresses(machine: Machine) -> list[str]:
+    """Return Contents.more_addresses, or [] if FILE cannot be read."""
+    try:
+        return list(read(machine).more_addresses)
+    except errors.MailhaError:
+        return []
+
+
 def _known_members(fields: Sequence[str], members: Mapping[str, Any]) -> dict[str, Any]:
     """Return the members that this release knows; a later release may write more."""
     return {name: value for name, value in members.items() if name in fields}

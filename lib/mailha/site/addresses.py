@@ -85,6 +85,12 @@ def new_additional(name: str, ip: str, prefix: int, card: str) -> FloatingAddres
     return FloatingAddress(resource, is_required=False)
 
 
+def additional_name(main: FloatingAddress, ip: str, *, is_counterpart: bool) -> str:
+    """Return a name for the resource. is_counterpart: True for Site.address6."""
+    suffix = "6" if is_counterpart else f"_{ip}".replace(".", "_").replace(":", "_")
+    return main.name + suffix
+
+
 def _new_resource(name: str, ip: str, prefix: int, card: str) -> Primitive:
     parameters = {"cidr_netmask": str(prefix), "ip": ip}
     if card:

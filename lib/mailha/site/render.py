@@ -112,8 +112,7 @@ def new_pair(site: Site, *, old: bool) -> Patch:
         add_mta(patch, site)
     for address in optional_addresses(site):
         patch.companion(address)
-        tie_address(patch, site, address.name)
-        patch.order(address.name, site.contents.resource(SERVICES), "Optional")
+        tie_before_services(patch, site, address.name)
     _add_jobs(patch, site)
     if site.address_command:
         patch.companion(site.address_command)
@@ -187,6 +186,13 @@ def tie_address(patch: Patch, site: Site, name: str) -> None:
     patch.follow(name, site.address.name)
     if site.mta:
         patch.order(name, site.mta.name, "Optional")
+
+
+def tie_before_services(patch: Patch, site: Site, name: str) -> None:
+    """Like tie_address(), and start the address first, because a service may bind it later."""
+    tie_address(patch, site, name)
+    if not site.address_last:
+        patch.order(name, site.contents.resource(SERVICES), "Optional")
 
 
 def add_database(patch: Patch, site: Site) -> None:

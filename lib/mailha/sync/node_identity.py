@@ -181,7 +181,7 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
             "/etc/systemd/system/*.d/*-mailha-*.conf", "/etc/systemd/system/*.d/*pacemaker.conf",
             "/etc/systemd/system/resource-agents-deps.target.d/",
             "/etc/systemd/system/pacemaker.service.d/", "/etc/systemd/system/corosync.service.d/",
-            "/etc/systemd/system/sbd.service.d/"),
+            "/etc/systemd/system/sbd.service.d/", "/usr/local/sbin/mailha-keep-address"),
 )
 """The rules that profile=site uses in place of NEVER."""
 

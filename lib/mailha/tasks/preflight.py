@@ -66,8 +66,8 @@ def require_no_fixed_address(pair: Pair, inventory: Inventory) -> None:
     Such a service would not work after a failover, because the standby does not have that address.
     Clients could not reach it either, because they connect to the floating address.
     """
-    active_addresses = _fixed_addresses(pair.active, pair.site.ip)
-    standby_addresses = _fixed_addresses(pair.standby, pair.site.ip)
+    active_addresses = _fixed_addresses(pair.active, pair.site.ips)
+    standby_addresses = _fixed_addresses(pair.standby, pair.site.ips)
     files = pair.active.call(
         configuration.bound_files,
         listed=pair.site.contents.to_json(),
@@ -82,7 +82,8 @@ def require_no_fixed_address(pair: Pair, inventory: Inventory) -> None:
                 raise errors.Failed(
                     f"{unit.name} listens on {socket}, an address that only {pair.active.name} has"
                     f"{where}",
-                    remedy="configure it to listen on all addresses, and restart it",
+                    remedy="configure it to listen on all addresses, and restart it; or let that "
+                    "address float ('more-addresses')",
                 )
     if files:
         raise errors.Failed(
@@ -90,13 +91,13 @@ def require_no_fixed_address(pair: Pair, inventory: Inventory) -> None:
             f"{next(iter(files.values()))}, an address that only {pair.active.name} has",
             remedy="use 127.0.0.1 or all addresses instead. In a list of trusted hosts, add "
             f"{standby_addresses[0]}. Alternatively, answer that the file belongs to the "
-            "machine",
+            "machine, or let that address float ('more-addresses')",
         )
 
 
-def _fixed_addresses(node: Node, floating: str) -> list[str]:
+def _fixed_addresses(node: Node, floating: Sequence[str]) -> list[str]:
     addresses = [str(card.interface.ip) for card in corosync.cards(node)]
-    return [address for address in addresses if address != floating]
+    return [address for address in addresses if address not in floating]
 
 
 def require_network_mounts(pair: Pair, inventory: Inventory, stays: Sequence[str]) -> None:

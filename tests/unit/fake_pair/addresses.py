@@ -15,6 +15,7 @@ from fake_pair.registry import on, program, remote, run_unchanged
 
 run_unchanged(
     "addresses.required_address",
+    "addresses.bound_sources",
     "addresses.leftovers",
     "addresses.files_to_correct",
     "addresses.correct",

@@ -13,8 +13,11 @@ INTERFACE, GATEWAY = "eth0", "203.0.113.1"
 
 @program("ip", "-json", "-4", "address", "show", "scope", "global")
 def addresses(machine, command):
-    own = {"local": machine.address, "prefixlen": 24}
-    return json.dumps([{"ifname": INTERFACE, "addr_info": [own]}])
+    own = [{"local": machine.address, "prefixlen": 24, "dynamic": machine.uses_dhcp}]
+    for ip in sorted(machine.sockets.addresses - {machine.address, "127.0.0.1"}):
+        if ":" not in ip:
+            own.append({"local": ip, "prefixlen": 24, "secondary": True})
+    return json.dumps([{"ifname": INTERFACE, "addr_info": own}])
 
 
 @program("ip", "-json", "-details", "link", "show")

@@ -127,7 +127,8 @@ def _start(machine, command, unit):
     if unit.load == "masked":
         return failure(1, f"Unit {unit.name} is masked.")
     settings = dict(re.findall(r"(?m)^(\w+)=(.*)", _unit_file(machine, unit.name)))
-    if not machine.files.exists(settings.get("ConditionPathExists", "/")):
+    condition = settings.get("ConditionPathExists", "/")
+    if machine.files.exists(condition.lstrip("!")) == condition.startswith("!"):
         return None
     if settings.get("ExecStart", "").startswith("/usr/sbin/mailha ") and unit.active != "active":
         machine.pair.in_background(machine, lambda: _run_service(machine, unit, settings))

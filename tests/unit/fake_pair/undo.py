@@ -18,6 +18,7 @@ run_unchanged(
     "dissolve.mounted_below",
     "single.write_drop_ins",
     "single.enable_units",
+    "undo.restore_cluster_files",
 )
 
 
@@ -36,8 +37,8 @@ def run_site_script(machine):
             assert not disks.mount_points(machine.other, device), "both nodes mount the disk"
             assert not machine.drbd.is_up, "DRBD still holds the disk"
             machine.mount(place, source=device)
-        elif words[0] == "ip":
-            machine.sockets.addresses.add(words[3].partition("/")[0])
+        elif words[0] == "address":
+            machine.sockets.addresses.add(words[1].partition("/")[0])
 
 
 @program("systemd-analyze", "verify")

@@ -6,21 +6,22 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import os
-from typing import Sequence
+from typing import Collection, Sequence
 
 from mailha.common import errors
 from mailha.console.questions import Question, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node
 from mailha.site.addresses import FloatingAddress, new_ipv4
 from mailha.site.model import Pair
 from mailha.site.survey import SiteSurvey
-from mailha.steps.corosync import CommonNetwork
+from mailha.steps.corosync import CommonNetwork, default_interface
 from mailha.tasks.setup import routed_questions
 from mailha.tasks.setup.change_questions import NONE, validate_address
-from mailha.tasks.setup.steps import addresses
+from mailha.tasks.setup.steps import addresses, kept
 
 ADDRESS6 = "address6"
 
@@ -35,19 +36,29 @@ def ask(
     group: str,
     site_survey: SiteSurvey,
 ) -> FloatingAddress:
-    """Return the IPv4 address. address6() then returns the IPv6 address."""
+    """Return the IPv4 address. address6() then returns the IPv6 address.
+
+    nodes: both machines, with the mail server first.
+    """
     ip, parts = site_survey.address, []
+    # An answers file must name the present address, because keeping it needs the administrator.
+    present = "" if questions.is_unattended else _present_in(nodes[0], [str(link.network)])
+    question = "floating address for the mail clients, "
+    if present:
+        question += f"the present one of {nodes[0].name} (DNS needs no change) or "
+    question += f"an unused one in {link.network}"
     if not ip:
         parts.append(
             Question(
                 "address",
-                f"floating address for the mail clients, an unused one in {link.network}",
+                question,
+                present,
                 check=lambda text: (
-                    _validate(questions, nodes, link, text) or _validate_unused(nodes[0], text)
+                    _validate(questions, nodes, link, text) or _validate_unused(nodes, text)
                 ),
             )
         )
-    elif problem := _validate(questions, nodes, link, ip):
+    elif problem := _validate(questions, nodes, link, ip) or _validate_owner(nodes, ip):
         raise errors.Failed(
             f"{site_survey.title} is configured for {ip}, but {problem}",
             remedy="configure it for an address that can move between the machines",
@@ -63,15 +74,15 @@ def ask(
         parts.append(
             Question(
                 ADDRESS6,
-                f"floating IPv6 address, an unused one in {common}; or '{NONE}'",
+                f"floating IPv6 address, a present or unused one in {common}; or '{NONE}'",
+                _present_in(nodes[0], first & second) or NONE,
                 check=lambda text: validate_ipv6(nodes, text),
             )
         )
     else:
         questions.forget(ADDRESS6)
     answers = questions.ask_together(
-        f"floating address for the mail clients, an unused one in {link.network}; then a space, "
-        f"and an IPv6 address in {common} or '{NONE}'",
+        f"{question}; then a space, and an IPv6 address in {common} or '{NONE}'",
         parts,
     )
     if (first or second) and not questions.proposed(ADDRESS6):
@@ -105,17 +116,46 @@ def validate_ipv6(nodes: Sequence[Node], text: str) -> str:
         return ""
     if problem := validate_address(text, 6):
         return problem
-    addresses.require_free(nodes, text)
-    addresses.find_network(nodes, text)
+    require_available(nodes, canonical(text))
     return ""
 
 
-def advice(pair: Pair, ip6: str) -> list[tuple[str, str]]:
+def require_available(nodes: Sequence[Node], ip: str) -> None:
+    """Raise errors.Failed unless an address is free, or the first node can give it up."""
+    if ip not in kept.present(nodes[0]):
+        addresses.require_free(nodes, ip)
+    elif problem := _validate_owner(nodes, ip):
+        raise errors.Failed(f"{ip}: {problem}")
+    network_for(nodes, ip)
+
+
+def network_for(nodes: Sequence[Node], ip: str) -> addresses.AddressNetwork:
+    """Like find_network(), but the first node may have no other address in that network yet."""
+    for card, interface in addresses.all_addresses(nodes[0]):
+        if str(interface.ip) == ip:
+            network = addresses.find_network(nodes[1:], ip)
+            return network if network.card == card else network._replace(card="")
+    return addresses.find_network(nodes, ip)
+
+
+def _present_in(node: Node, networks: Collection[str]) -> str:
+    """Return a node's first static address in these networks, "" if it has none.
+
+    Clients do not use a private link between the nodes, so it must be on the default route's card.
+    """
+    outward = default_interface(node)
+    for card, interface in addresses.all_addresses(node, only_static=True):
+        if str(interface.network) in networks and outward in ("", card):
+            return str(interface.ip)
+    return ""
+
+
+def advice(pair: Pair, ip6: str, kept_ips: Collection[str]) -> list[tuple[str, str]]:
     """Return what else the administrator must know before the DNS is changed, with headings."""
     items = []
-    if ip6:
+    if ip6 and canonical(ip6) not in kept_ips:
         items.append(("IPv6:", f"point the AAAA records of the mail server to {ip6}."))
-    elif any(map(_ipv6_networks, pair.nodes)):
+    elif not ip6 and any(map(_ipv6_networks, pair.nodes)):
         items.append(
             (
                 "IPv6:",
@@ -152,9 +192,26 @@ def _ipv6_networks(node: Node) -> set[str]:
     return {str(interface.network) for _, interface in addresses.global_addresses(node, 6)}
 
 
-def _validate_unused(node: Node, address: str) -> str:
-    if addresses.answers_ping(node, address):
+def _validate_unused(nodes: Sequence[Node], ip: str) -> str:
+    if problem := _validate_owner(nodes, ip):
+        return problem
+    if ip not in kept.present(nodes[0]) and addresses.answers_ping(nodes[0], ip):
         return "that address is in use: it responds to ping"
+    return ""
+
+
+def _validate_owner(nodes: Sequence[Node], ip: str) -> str:
+    """Return why an address that one of the machines has cannot float, "" if it can."""
+    server, other = nodes
+    if ip in kept.present(other):
+        return f"that is an address of {other.name}, which does not hold the mail"
+    static = addresses.all_addresses(server, only_static=True)
+    for card, interface in addresses.all_addresses(server):
+        if str(interface.ip) == ip and (card, interface) not in static:
+            return (
+                f"{server.name} gets that address from DHCP or a router, which could assign it "
+                "again; reserve it there, and configure it statically first"
+            )
     return ""
 
 
@@ -168,9 +225,4 @@ def _validate(questions: Questions, nodes: Sequence[Node], link: CommonNetwork, 
         return routed_questions.validate_outside(questions, nodes, text, str(link.network))
     if address in (link.network.network_address, link.network.broadcast_address):
         return f"that is not a host address in {link.network}"
-    if address in [card.interface.ip for card in link.cards]:
-        return (
-            "that is the fixed address of one of the machines; to use it as the floating "
-            "address, give the machine a different address first"
-        )
     return ""

@@ -38,8 +38,10 @@ Each line of the answers file is "name: answer". Defaults are in parentheses.
                    failover waits that long (3; 10 with a virtual machine)
   disk             the shared disk for the mail, or drbd
   disk.NODE        with drbd: a machine's disk, partition or volume group
-  address          the floating address for the mail clients
+  address          the floating address for the mail clients: the present
+                   address of the mail server, or an unused one
   address6         an additional floating IPv6 address (none)
+  more-addresses   further floating addresses, IPv4 or IPv6 (none)
   address-command  the program that makes a provider move the address (none)
   address-timeout  the longest time that the provider needs for that (120s)
   address-test     whether the standby can connect to that address (yes)
@@ -98,5 +100,7 @@ def validate(questions: Questions) -> None:
                             lambda _, text: text and routed_questions.validate_timeout(text))
     questions.require_valid("address", lambda _, text: text
                             and change_questions.validate_address(text, 4))
+    questions.require_valid(change_questions.MORE,
+                            lambda _, text: change_questions.validate_addresses(text))
     questions.require_valid("address6", lambda _, text: "" if text in ("", change_questions.NONE)
                             else change_questions.validate_address(text, 6))

@@ -12,6 +12,7 @@ import json
 from dataclasses import asdict, dataclass, field, replace
 from typing import Callable, Mapping
 
+from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
@@ -45,6 +46,7 @@ class PairChange:
     passwords: the password scripts (which print a password for a fence agent) that get a new
         password. Until it is in use, the new script is stored as SCRIPT.next on both nodes.
     node_timeout: the new node timeout, in seconds.
+    more_addresses: the new Contents.more_addresses, which may be empty.
 
     plan() fills in these fields:
     old: the former floating addresses, which must be replaced in configuration files.
@@ -63,6 +65,7 @@ class PairChange:
     is_last: bool = False
     watchdog: WatchdogConfig | None = None
     node_timeout: int = 0
+    more_addresses: list[str] | None = None
 
 
 def read(machine: Machine) -> PairChange | None:
@@ -111,6 +114,8 @@ def plan(
     if change.node_timeout:
         for node in pair.nodes:
             node_timeout.with_timeout(node.run(["cat", corosync.FILE]), change.node_timeout)
+    if change.more_addresses is not None:
+        _verify_more_addresses(pair, change, change.more_addresses)
     for script, password in passwords.items():
         for node in pair.nodes:
             devices.write_password(node, script + NEW_PASSWORD_SUFFIX, password)
@@ -120,6 +125,28 @@ def plan(
         old=_old_addresses(pair, change),
         parameters=_fencing_parameters(pair, change, confirm),
     )
+
+
+def _verify_more_addresses(pair: Pair, change: PairChange, ips: list[str]) -> None:
+    """Raise errors.Failed unless the pair can have exactly these further addresses."""
+    site = pair.site
+    if not site.contents.group:
+        raise errors.Failed(
+            "further addresses need a pair whose whole site moves",
+            remedy="'mailha setup' converts this pair",
+        )
+    for address in site.more_addresses:
+        if canonical(address.ip) not in ips:
+            raise errors.Failed(
+                f"setup cannot remove the address {address.ip}",
+                remedy=f"delete the resource {address.name} with crm or pcs first",
+            )
+    for ip in ips:
+        if ip in (site.ip, site.ip6, change.address, change.address6):
+            raise errors.Failed(f"{ip} is already a floating address", remedy="name it only once")
+        if not addresses.find_resource(pair.active, ip):
+            addresses.require_free(pair.nodes, ip)
+            addresses.find_network(pair.nodes, ip)
 
 
 def _old_addresses(pair: Pair, change: PairChange) -> list[str]:
@@ -224,6 +251,10 @@ def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:
         result.append(fencing_changes.RetryDevices(pair.active))
     if change.node_timeout:
         result.append(node_timeout.SetNodeTimeout(pair.nodes, change.node_timeout))
+    if change.more_addresses is not None:
+        result += [addresses.ListAddresses(node, change.more_addresses) for node in pair.nodes]
+        for ip in change.more_addresses:
+            result.append(addresses.AddAddress(pair, ip, is_counterpart=False))
     if change.address or change.address6 or change.old:
         result += _address_steps(pair, change)
     if change.watchdog:
@@ -255,7 +286,7 @@ def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
     if site.address6 and ip6 != site.ip6:
         result.append(addresses.SetAddress(pair, site.address6, ip6))
     elif change.address6:
-        result.append(addresses.AddAddress6(pair, ip6))
+        result.append(addresses.AddAddress(pair, ip6, is_counterpart=True))
     result.append(active)
     # Let config-sync copy the active node's files before the standby's are changed. In the other
     # order, it would treat the change on the standby as a conflict.

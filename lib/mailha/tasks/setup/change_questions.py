@@ -29,11 +29,12 @@ from mailha.tasks.setup.change import PairChange
 from mailha.tasks.setup.steps import addresses, node_timeout
 
 NONE = "none"
+MORE = "more-addresses"
 BMC_CONFIRM_ANSWER = "bmc-confirm"
 """The answer that lists the BMC addresses that the administrator has confirmed."""
 
 CHANGE_HINT = (
-    "'mailha setup --change' changes the floating address, adds an IPv6 address, gives "
+    "'mailha setup --change' changes the floating address, adds further addresses, gives "
     "the BMCs a new address, user or password, switches the watchdog on or off, or changes the "
     "node timeout. 'mailha setup --undo' goes back to one machine."
 )
@@ -44,6 +45,7 @@ SUBJECTS = {
     "bmc": "the address, user or password of the BMCs",
     "watchdog": "the watchdog, which allows a failover when a machine loses its power",
     timeout_question.ANSWER: "the node timeout, which is part of the failover time",
+    MORE: "further floating addresses",
 }
 
 PASSWORD_SCRIPTS = {"bmc-password": BMC_PASSWORD, "fence-password": PASSWORD}
@@ -64,6 +66,20 @@ def validate_address(text: str, version: int) -> str:
     if address and address.version == version and "%" not in text:
         return ""
     return f"'{text}' is not an IPv{version} address; write it without a prefix length"
+
+
+def split_addresses(text: str) -> list[str]:
+    """Return the addresses in an answer, in canonical form. Raises ValueError."""
+    words = [] if text == NONE else text.replace(",", " ").split()
+    return list(dict.fromkeys(str(ipaddress.ip_address(word)) for word in words))
+
+
+def validate_addresses(text: str) -> str:
+    """Return the problem with a list of addresses of both families, "" if there is none."""
+    for word in [] if text == NONE else text.replace(",", " ").split():
+        if problem := validate_address(word, 6 if ":" in word else 4):
+            return problem
+    return ""
 
 
 class ChangeQuestions:
@@ -124,6 +140,10 @@ class ChangeQuestions:
             user=new_value("bmc-user", " ".join(users), unfinished.user) if bmcs else "",
             bmcs=bmc_addresses,
         )
+        if answers.get(MORE):
+            more = split_addresses(answers[MORE])
+            if unfinished.more_addresses or set(more) != set(site.contents.more_addresses):
+                self._change.more_addresses = more
         seconds = int(answers.get(timeout_question.ANSWER) or 0)
         if seconds and (unfinished.node_timeout or not node_timeout.is_set(node, seconds)):
             self._change.node_timeout = seconds
@@ -164,6 +184,12 @@ class ChangeQuestions:
         if "address6" in chosen:
             answers["address6"] = self._questions.ask_once(
                 "the floating IPv6 address", site.ip6, lambda text: validate_address(text, 6)
+            )
+        if MORE in chosen:
+            answers[MORE] = self._questions.ask_once(
+                "all further floating addresses",
+                " ".join(address.ip for address in site.more_addresses) or NONE,
+                validate_addresses,
             )
         if "bmc" in chosen:
             for name, device in sorted(bmcs.items()):

@@ -44,7 +44,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="on the other machine: allow the machine that runs 'mailha setup' to "
                              "log in")
     parser.add_argument("--change", action="store_true",
-                        help="in a running pair: change the floating address, the IPv6 address, "
+                        help="in a running pair: change the floating addresses, "
                              "the address, user or password of the BMCs, the watchdog, or the "
                              "node timeout")
     parser.add_argument("--undo", action="store_true",

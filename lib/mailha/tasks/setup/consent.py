@@ -12,13 +12,20 @@ from mailha.console.questions import NO, YES, Questions
 from mailha.node.machine import Machine
 
 AGREED = "agreed"
-"""The remembered answer "TIME DIGEST ANSWER". Only a run that dies leaves it behind."""
+"""The remembered answer "TIME DIGEST ANSWER". A run that dies or is postponed leaves it."""
 
 STEP = "step"
 """The answer with which setup asks before each part of the plan."""
 
 LIFETIME = 2 * 3600
 """Seconds for which a yes outlasts the restart. A later outage may no longer be convenient."""
+
+POSTPONED = "postponed"
+"""A remembered answer that exists after a run has ended with Postponed."""
+
+
+class Postponed(errors.Failed):
+    """The administrator must do a part of the plan. The next run continues without questions."""
 
 
 class Consent:
@@ -37,11 +44,21 @@ class Consent:
         After an error or Ctrl-C, the next run asks again, so that an answer can be corrected.
         """
         self._questions.is_resumed = bool(self._questions.known(AGREED))
+        outdated = [AGREED, POSTPONED]
         try:
             yield
+        except Postponed:
+            outdated = []
+            self._questions.remember(POSTPONED, YES[0])
+            raise
         finally:
             self._questions.is_resumed = False
-            self._questions.forget(AGREED)
+            self._questions.forget(*outdated)
+
+    @property
+    def was_postponed(self) -> bool:
+        """True if an earlier run has stopped within the confirmed plan."""
+        return bool(self._questions.known(POSTPONED))
 
     def is_given(self, subject: str) -> bool:
         """Return True if the run before the restart has got an answer for the same plan.

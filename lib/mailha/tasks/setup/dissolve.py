@@ -37,6 +37,7 @@ from mailha.site.mounts_agent import REMOUNT
 from mailha.steps import cluster, docker, units, watchdog
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import addresses, routed, single
+from mailha.tasks.setup.steps.kept import ADDRESS_FUNCTIONS
 from mailha.tasks.setup.steps.single import SingleMachine
 
 RECORD = f"{DIRECTORY}/undo.json"
@@ -205,7 +206,7 @@ def _script(pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[
         if stop_command:
             stop.insert(0, f"    {shlex.join(stop_command)} || :\n")
     return (
-        f"{single.FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n"
+        f"{single.FUNCTIONS}\n{ADDRESS_FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n"
         f"stop)\n{''.join(stop)}    ;;\nesac\n"
     )
 
@@ -258,12 +259,7 @@ def _address_commands(
                     f"{pair.active.name} does not have the address {ip}; nothing was changed",
                     remedy="'mailha check' shows why",
                 )
-            words = [row[3], "dev", row[1]]
-            add = ["ip", "address", "replace", *words]
-            # Without nodad, no service can bind to an IPv6 address until the kernel has tested it.
-            if ":" in ip:
-                add.append("nodad")
-            yield add, ["ip", "address", "delete", *words]
+            yield ["address", row[3], row[1]], ["ip", "address", "delete", row[3], "dev", row[1]]
     if engine.is_mail_server(pair.site.contents):
         yield pair.active.call(docker.source_commands)
 

@@ -50,6 +50,7 @@ from mailha.tasks.setup.steps import (
     accepted_mail,
     baseline,
     data,
+    kept,
     ports,
     program_settings,
     rehearsal,
@@ -108,7 +109,7 @@ POLL_INTERVAL = 0.5
 class MigrationPlan:
     """The input for the migration unit.
 
-    own: the address of the original node.
+    own: the address at which the single server serves.
     other: the address of the standby.
     mark: the id of this setup, which the commit writes to the mail disk.
     network: the network mounts on the original node.
@@ -169,6 +170,7 @@ def _steps_until_commit(
     pair: Pair, plan: MigrationPlan, copy: transfer.CopyState, results: baseline.RehearsalResults
 ) -> Iterator[Step]:
     yield transfer.StopSingleServer(pair.active, pair)
+    yield kept.ReleaseAddresses(pair.active, pair)
     yield transfer.LastCopy(pair, copy, results.queues)
     yield transfer.DistributeContents(pair.active, pair)
     yield configuration.CopyConfiguration(pair.standby, pair)
@@ -186,6 +188,7 @@ def _steps_after_commit(pair: Pair) -> Iterator[Step]:
     yield transfer.SetAside(pair)
     yield cluster.LoadSite(pair)
     yield cluster.WaitForSite(pair)
+    yield kept.RemoveKeepUnit(pair.active)
     if pair.site.address_command:
         yield routed.WaitForAddress(pair, pair.site.address_command)
     yield program_settings.KeepReplaced(pair.active)
@@ -375,6 +378,7 @@ def roll_back(machine: Machine, say: Reporter) -> None:
         # that is now being restored.
         units.stop(active, site.contents.guarded)
         program_settings.restore(active)
+        kept.restore(active, lambda: rehearsal.end(standby, site), say)
         units.remove_guards(active, site.contents.guarded)
         for name in units.start(active, active.run(["cat", STOPPED]).split()):
             say(f"  warning: {name} failed to start; see 'journalctl -u {shlex.quote(name)}'")

@@ -10,6 +10,7 @@ from mailha.common import errors
 from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
 from mailha.pair.keys import authorize_peer, public_key, remove_keys
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX
@@ -34,11 +35,12 @@ from mailha.tasks.setup import (
     watchdog,
 )
 from mailha.tasks.setup.address_questions import ADDRESS6
-from mailha.tasks.setup.change_questions import ChangeQuestions
+from mailha.tasks.setup.change_questions import MORE, ChangeQuestions
 from mailha.tasks.setup.consent import Consent
+from mailha.tasks.setup.keeping import KEPT, Keeping
 from mailha.tasks.setup.other_node import read_pair
 from mailha.tasks.setup.site_questions import SiteQuestions
-from mailha.tasks.setup.steps import data, node_timeout
+from mailha.tasks.setup.steps import data, kept, node_timeout
 from mailha.tasks.setup.steps.sbd import require_armed
 from mailha.tasks.setup.watchdog_questions import WatchdogQuestions
 
@@ -88,6 +90,7 @@ class NewPairSetup:
             reuse=all(step.done() for step in cluster_steps[:2]),
         )
         pair = _ask(answers, nodes, dry_run=dry_run)
+        keeping = Keeping(self._terminal, self._questions, pair)
         cluster_steps.append(node_timeout.SetNodeTimeout(nodes, answers.node_timeout))
         with progress.reported(self._terminal.line, lambda: "comparing the users and packages"):
             changes = standby_changes(pair, answers.inventory, answers.conflicts)
@@ -105,10 +108,14 @@ class NewPairSetup:
             answers.inventory.network,
             network_questions.may_close(self._questions),
         )
+        if pair.site.ip in keeping.ips:
+            migration.own = pair.site.ip  # the services may listen on no other address
         if dry_run:
+            keeping.describe()
             self._terminal.items(changes)
             runner.show(
                 [
+                    *keeping.steps(),
                     *preparation,
                     *fencing_tests,
                     *watchdog.new_pair_steps(self._machine, pair.site, nodes, answers.watchdog),
@@ -123,13 +130,16 @@ class NewPairSetup:
             return
         if changes or not all(step.done() for step in cluster_steps[:2]):
             changes.append(("  Cluster", _describe_cluster(links, answers.node_timeout)))
+        keeping.describe()
         self._confirm_plan(pair, nodes, answers, changes, fencing_tests)
+        keeping.prepare()
         runner.run(preparation, self._terminal.line)
         for step in fencing_tests:
             self._test_fencing(step, is_local=step.node is nodes[0])
         # The fencing tests have restarted the nodes, so make sure that the cluster is up again.
         runner.run(cluster_steps[2:], self._terminal.line)
         self._configure_watchdog(pair, nodes, answers.watchdog)
+        keeping.require_boot_test(exempt=answers.installed_address)
         self._confirm_migration(pair, nodes[0], answers)
         for guest, host in (nodes, nodes[::-1]):
             authorize_peer(guest, host)
@@ -152,7 +162,10 @@ class NewPairSetup:
             )
         for node in nodes:
             corosync.require_no_resources(node)
-        address_questions.validate_ipv6(nodes, self._questions.given("").get(ADDRESS6, ""))
+        ip6 = self._questions.given("").get(ADDRESS6, "")
+        # A present address is validated as soon as it is known which machine has the mail.
+        if ip6 and not any(canonical(ip6) in kept.present(node) for node in nodes):
+            address_questions.validate_ipv6(nodes, ip6)
         return links
 
     def _confirm_plan(
@@ -172,12 +185,13 @@ class NewPairSetup:
                 standby,
                 site.ip,
                 ip6,
+                *site.contents.more_addresses,
                 answers.disks.named,
                 answers.watchdog.kind,
                 [step.place for step in fencing_tests],
             )
         )
-        if self._consent.is_given(subject) and not changes:
+        if self._consent.is_given(subject) and (not changes or self._consent.was_postponed):
             self._terminal.say("Setup continues with the plan that you have confirmed.")
             return
         restarts = [
@@ -305,16 +319,17 @@ class NewPairSetup:
         alert_questions.apply_answers(self._terminal, self._questions, pair)
         alert_questions.test_alerts(self._terminal, pair)
         ip6 = address_questions.address6(self._questions)
+        kept_ips = self._questions.known(KEPT).split()
         self._terminal.items(
             [
-                *next_steps.advice(pair),
-                *address_questions.advice(pair, ip6),
+                *next_steps.advice(pair, is_kept=pair.site.ip in kept_ips),
+                *address_questions.advice(pair, ip6, kept_ips),
                 *alert_questions.advice(pair),
             ]
         )
-        self._questions.forget(inventory_screen.MACHINE, ADDRESS6)
+        self._questions.forget(inventory_screen.MACHINE, ADDRESS6, MORE, KEPT)
         original.remove(COMMITTED)
-        if ip6:
+        if ip6 and canonical(ip6) not in kept_ips:
             # The plan has included this change, so it runs as if from an answers file.
             changes = ChangeQuestions(
                 self._machine,
@@ -358,7 +373,7 @@ def _describe_plan(
         "node, and compares the results. After any difference, error or Ctrl-C, the single server "
         "runs again.",
         f"The cluster starts the site on {site.active}, at "
-        f"{' and '.join(filter(None, (site.ip, ip6)))}.",
+        f"{' and '.join(filter(None, (site.ip, ip6, *site.contents.more_addresses)))}.",
     ]
     return [(f"  {number}", part) for number, part in enumerate(parts, 1)]
 

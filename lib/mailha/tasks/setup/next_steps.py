@@ -25,8 +25,8 @@ def realm(machine: Machine) -> str:
     return CYRUS.accounts(machine, TIMEOUT).realm or os.uname().nodename
 
 
-def advice(pair: Pair) -> list[tuple[str, str]]:
-    """Return the next steps, each with a heading."""
+def advice(pair: Pair, *, is_kept: bool = False) -> list[tuple[str, str]]:
+    """Return the next steps, each with a heading. is_kept: the address is the server's old one."""
     site, server = pair.site, survey.product(pair.site.contents.server)
     outgoing_note = (
         " Outgoing mail also uses this address, so its PTR record and your SPF record must match; "
@@ -44,7 +44,8 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
         ("Status:", "'mailha status' shows at any time whether mail flows, and whether the other "
                     "node can take over."),
         ("Test it:", f"'mailha drill' on {pair.standby.name}."),
-        ("DNS:", f"point the names of the mail server, including its MX name, to {site.ip}."
+        ("DNS:", f"no change is needed, because the mail server has kept {site.ip}." if is_kept else
+                 f"point the names of the mail server, including its MX name, to {site.ip}."
                  + outgoing_note),
         ("Users:", user_advice),
         ("Changes:", f"make them on the active node, which is currently {pair.active.name}. After "

@@ -47,6 +47,7 @@ from mailha.tasks.setup import (
 )
 from mailha.tasks.setup.new_pair import NewPairSetup
 from mailha.tasks.setup.other_node import OtherNodeLogin, peer_address, read_pair
+from mailha.tasks.setup.steps import kept
 from mailha.tasks.setup.undo import undo
 
 
@@ -243,6 +244,8 @@ class Setup:
         """Undo a setup that has not yet migrated the site."""
         other = self.login.ask()
         undo([self._here, other])
+        for remark in filter(None, map(kept.undo, (self._here, other))):
+            self._say(remark)
         remove_keys([self._here, other])
         self._here.run(["rm", "-r", DIRECTORY])
         self._say(

@@ -30,6 +30,7 @@ from mailha.tasks.setup import (
     address_questions,
     alert_questions,
     inventory_screen,
+    more_addresses,
     move,
     network_questions,
     routed_questions,
@@ -62,6 +63,7 @@ class SiteQuestions:
     watch_answers: the alert and test mailbox settings to write; see WatchQuestions.
     watchdog: the chosen watchdog.
     node_timeout: the chosen node timeout, in seconds.
+    installed_address: see Product.address.
     """
 
     def __init__(
@@ -88,6 +90,7 @@ class SiteQuestions:
         self.watch_answers: dict[str, str] = {}
         self.watchdog = WatchdogConfig()
         self.node_timeout = 0
+        self.installed_address = ""
 
     @property
     def disk_answers(self) -> list[str]:
@@ -103,7 +106,7 @@ class SiteQuestions:
         active = self._ask_original(surveys)
         standby = next(node for node in self._nodes if node is not active)
         site_survey, contents = self._ask_contents(active, surveys)
-        self.inventory = site_survey.inventory
+        self.inventory, self.installed_address = site_survey.inventory, site_survey.address
         contents = self._add_standby_extras(contents, standby, surveys[standby.name].inventory)
         omitted = list(contents.machine)
         if site_survey.title == engine.TITLE:
@@ -121,7 +124,7 @@ class SiteQuestions:
         address = address_questions.ask(
             self._terminal,
             self._questions,
-            self._nodes,
+            (active, standby),
             self._links[0],
             contents.group,
             site_survey,
@@ -137,6 +140,7 @@ class SiteQuestions:
         pair.site.address_command = routed_questions.ask(
             self._questions, pair, self._links[0].network, reuse=self._reuse
         )
+        pair = more_addresses.add(self._questions, pair)
         self._show_notes(pair)
         self._require_movable(pair, site_survey)
         network_questions.ask(self._terminal, self._questions, pair, reuse=self._reuse)

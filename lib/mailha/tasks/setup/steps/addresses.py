@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Change the floating address of a running pair, or add an IPv6 address."""
+"""Change the floating address of a running pair, or add an address."""
 
 from __future__ import annotations
 
 import contextlib
 import ipaddress
 import json
-from typing import Collection, NamedTuple, Sequence
+from typing import Collection, NamedTuple, Sequence, Union
 
 from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
@@ -23,7 +23,13 @@ from mailha.products.catalog import of_resource
 from mailha.products.postfix.settings import MAIN_CF
 from mailha.services import contents
 from mailha.site import address_files, closed_ports, render, survey
-from mailha.site.addresses import FloatingAddress, ip_of, is_address, new_additional
+from mailha.site.addresses import (
+    FloatingAddress,
+    additional_name,
+    ip_of,
+    is_address,
+    new_additional,
+)
 from mailha.site.model import Pair
 from mailha.site.patch import Patch
 from mailha.steps import cluster, transitions, units
@@ -36,6 +42,9 @@ MAIL_PORTS = (25, 110, 143, 465, 587, 993, 995, 4190)
 
 _RELAY_UNIT = "mailha-postfix"
 
+CardAddress = tuple[str, Union[ipaddress.IPv4Interface, ipaddress.IPv6Interface]]
+"""The name of an interface, and one of its addresses."""
+
 
 class AddressNetwork(NamedTuple):
     """The network that contains an address.
@@ -47,15 +56,19 @@ class AddressNetwork(NamedTuple):
     card: str
 
 
-def global_addresses(
-    node: Node, version: int
-) -> list[tuple[str, ipaddress.IPv4Interface | ipaddress.IPv6Interface]]:
-    """Return a node's addresses of global scope, each after the name of its interface."""
+def all_addresses(node: Node, *, only_static: bool = False) -> list[CardAddress]:
+    """Return the global_addresses() of both families."""
+    ipv4, ipv6 = (global_addresses(node, version, only_static=only_static) for version in (4, 6))
+    return ipv4 + ipv6
+
+
+def global_addresses(node: Node, version: int, *, only_static: bool = False) -> list[CardAddress]:
+    """Return a node's addresses of global scope. only_static: omit those from DHCP or SLAAC."""
     interfaces = []
     listing = node.run(["ip", "-json", f"-{version}", "address", "show", "scope", "global"])
     for card in json.loads(listing or "[]"):
         for info in card.get("addr_info", []):
-            if info.get("local"):
+            if info.get("local") and not (only_static and info.get("dynamic")):
                 interfaces.append(
                     (card["ifname"], ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}"))
                 )
@@ -183,6 +196,12 @@ def leftovers(machine: Machine, floating: list[str], is_active: bool) -> dict[st
     return address_files.find_outdated_addresses(machine, floating, is_active=is_active)
 
 
+@remote("addresses.bound_sources")
+def bound_sources(machine: Machine) -> list[str]:
+    """Return the addresses to which the MTA binds its outgoing mail."""
+    return address_files.bound_sources(machine)
+
+
 @remote("addresses.files_to_correct")
 def files_to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     """Return the files on this node that WriteAddresses would change."""
@@ -295,17 +314,45 @@ class SetAddress(cluster.ChangeResources):
         _require_started(self.node, self._name, self._ip)
 
 
-class AddAddress6(Step):
-    """Add an IPv6 address that follows the floating address without restarting anything.
+class ListAddresses(Step):
+    """Give a node's site list new Contents.more_addresses."""
+
+    title = "record the further floating addresses"
+
+    def __init__(self, node: Node, ips: Sequence[str]) -> None:
+        super().__init__(node)
+        self._ips = list(ips)
+
+    def done(self) -> bool:
+        """Return True if the list has these addresses."""
+        return list(self._read().more_addresses) == self._ips
+
+    def apply(self) -> None:
+        """Write the list, and close the same ports at the new addresses."""
+        self.node.write(contents.FILE, self._read()._replace(more_addresses=self._ips).to_json())
+        if self.node.exists(closed_ports.LOADED):
+            self.node.attempt(["mailha", "setup", "--load-ports"])  # `check` reports open ports
+
+    def _read(self) -> contents.Contents:
+        return contents.parse(self.node.run(["cat", contents.FILE]))
+
+
+class AddAddress(Step):
+    """Add an address that follows the main one without restarting anything.
 
     If the administrator has already created a resource for it, only the constraints are added.
+
+    is_counterpart: True for Site.address6.
     """
 
-    def __init__(self, pair: Pair, ip: str) -> None:
+    def __init__(self, pair: Pair, ip: str, *, is_counterpart: bool) -> None:
         super().__init__(pair.active)
         self.title = f"add {ip} as a floating address"
         self._pair, self._ip = pair, ip
-        self._name = find_resource(self.node, ip) or f"{pair.site.address.name}6"
+        self._tie = render.tie_address if is_counterpart else render.tie_before_services
+        self._name = find_resource(self.node, ip) or additional_name(
+            pair.site.address, ip, is_counterpart=is_counterpart
+        )
 
     def done(self) -> bool:
         """Return True if the cluster keeps the address on the active node."""
@@ -319,7 +366,7 @@ class AddAddress6(Step):
         if not cluster.has_element(self.node, self._name):
             network = find_network(self._pair.nodes, self._ip)
             patch.companion(new_additional(self._name, self._ip, *network).resource)
-        render.tie_address(patch, self._pair.site, self._name)
+        self._tie(patch, self._pair.site, self._name)
         cluster.require_harmless(self.node, patch, [self._name])
         Cluster(self.node).modify(str(patch))
         transitions.wait_for(self.node, [self._name])
