@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import pytest
+import sample_sites
 from fake_pair import FakePair
 from fake_pair.machine import BOOT_TIME
 from fake_pair.pair import ADDRESSES
@@ -19,7 +20,8 @@ from test_task_setup import (  # noqa: F401 (a fixture)
 from mailha.products.postfix.settings import MASTER_CF
 from mailha.services import contents
 from mailha.site import boot_addresses, model
-from mailha.steps import corosync
+from mailha.site.docker import engine
+from mailha.steps import corosync, docker
 from mailha.sync import hosts
 from mailha.tasks.setup.steps import kept
 
@@ -74,6 +76,17 @@ def test_all_addresses_float_and_only_the_bound_ones_are_required():
     assert hosts.shared(pair.alice, contents.read(pair.alice), line, []) == [line]
     assert pair.run("switchover --yes").code == 0
     assert all(pair.reach(ip) is pair.bob for ip in required)
+
+
+def test_script_sets_the_source_address_of_containers():
+    pair, site = old_server(), sample_sites.site()
+    site.contents = site.contents._replace(units=[contents.SiteUnit(engine.UNIT, "mailserver")])
+    pair.alice.functions["docker.source_commands"] = docker.source_commands
+    with pair.nodes() as nodes:
+        assert not kept.KeepAddresses(model.Pair(site, *nodes), [ADDRESS]).apply()
+    start, stop = pair.alice.read(kept.SCRIPT).splitlines()[-3:-1]
+    assert "!= start" in start and f"snat ip to {ADDRESS}" in start
+    assert "!= stop" in stop and "delete table" in stop and "snat" not in stop
 
 
 def test_each_remaining_use_of_the_address_is_refused():

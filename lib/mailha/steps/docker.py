@@ -118,9 +118,9 @@ def is_container(address: str, networks: Sequence[str]) -> bool:
 
 
 @remote("docker.source_commands")
-def source_commands(machine: Machine) -> tuple[list[str], list[str]]:
+def source_commands(machine: Machine, listed: str) -> tuple[list[str], list[str]]:
     """Return the commands with which a single server sets and clears the containers' source."""
-    return ["nft", traffic.source_table(machine, contents.read(machine))], ["nft", traffic.DELETE]
+    return ["nft", traffic.source_table(machine, contents.parse(listed))], ["nft", traffic.DELETE]
 
 
 class InstallNft(Step):

@@ -261,7 +261,7 @@ def _address_commands(
                 )
             yield ["address", row[3], row[1]], ["ip", "address", "delete", row[3], "dev", row[1]]
     if engine.is_mail_server(pair.site.contents):
-        yield pair.active.call(docker.source_commands)
+        yield pair.active.call(docker.source_commands, listed=pair.site.contents.to_json())
 
 
 def guard_steps(pair: Pair) -> list[Step]:

@@ -18,8 +18,9 @@ from mailha.node.sockets import canonical
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node
 from mailha.products import programs
+from mailha.site.docker import engine
 from mailha.site.model import Pair
-from mailha.steps import corosync, runner
+from mailha.steps import corosync, docker, runner
 from mailha.steps.step import Step
 from mailha.tasks.setup.consent import Postponed
 from mailha.tasks.setup.steps import addresses, kept
@@ -58,7 +59,12 @@ class Keeping:
 
     def steps(self) -> list[Step]:
         """Return the steps that come before the administrator's change."""
-        return [kept.KeepAddresses(self._pair, self.ips)] if self.ips else []
+        if not self.ips:
+            return []
+        keep = kept.KeepAddresses(self._pair, self.ips)
+        if engine.is_mail_server(self._pair.site.contents):
+            return [docker.InstallNft(self._node), keep]
+        return [keep]
 
     def describe(self) -> None:
         """Print the first part of the plan."""
@@ -150,7 +156,7 @@ class Keeping:
             f"{change} Do not apply the change to the running network.",
             f"Give the name {name} the new address in /etc/hosts on both machines. Allow that "
             f"address wherever {name} connects: LDAP, databases, backup, the BMCs.",
-            f"Restart {name}. {kept.UNIT} adds {ips} again, so mail arrives and leaves as before.",
+            f"Restart {name}. {kept.UNIT} keeps the mail arriving and leaving as before.",
             f"Log in to {name} only at its new address from then on. Run 'mailha setup' again "
             "here: it continues with the plan. 'mailha setup --undo' cancels it.",
         ]

@@ -19,8 +19,9 @@ from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.site import boot_addresses, senders
+from mailha.site.docker import engine
 from mailha.site.model import Pair
-from mailha.steps import units
+from mailha.steps import docker, units
 from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import addresses, edited_files, program_settings
@@ -162,8 +163,8 @@ class KeepAddresses(Step):
         return set(held(self.node)) == set(self._ips) and bool(units.enabled(self.node, [UNIT]))
 
     def apply(self) -> str:
-        """Bind the MTA, and install the unit."""
-        remark = self._bind_mta()
+        """Bind the MTA, and install the unit. For containers, the unit sets the source address."""
+        remark = "" if engine.is_mail_server(self._listed) else self._bind_mta()
         states = {**dict.fromkeys(self._ips, UNTESTED), **boot_states(self.node)}
         self.node.write(BOOT_RECORD, "".join(f"{ip} {state}\n" for ip, state in states.items()))
         services = [unit.name for unit in self._listed.units if unit.daemon]
@@ -179,7 +180,12 @@ class KeepAddresses(Step):
             # See mailha.site.addresses.new_additional() for the lifetime.
             options = ["preferred_lft", "0"] if interface.version == 6 else []
             lines[str(interface.ip)] = shlex.join(["keep", str(interface), card, *options]) + "\n"
-        return SCRIPT_TEXT + "".join(lines[ip] for ip in self._ips) + "exit $status\n"
+        text = SCRIPT_TEXT + "".join(lines[ip] for ip in self._ips)
+        if engine.is_mail_server(self._listed):
+            commands = self.node.call(docker.source_commands, listed=self._listed.to_json())
+            for action, command in zip(("start", "stop"), commands):
+                text += f'[ "$action" != {action} ] || {shlex.join(command)} || status=1\n'
+        return f"{text}exit $status\n"
 
     def _bind_mta(self) -> str:
         """Keep today's source addresses, which the kernel will no longer choose."""

@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The source addresses of a real Exim whose machine keeps its addresses."""
+
+import os
+
+import pytest
+from two_machines import ADDRESS
+
+from mailha.products import programs
+from twonode import layer
+
+pytestmark = pytest.mark.matrix
+
+
+@pytest.fixture(scope="module")
+def machine_layers():
+    recipe = layer.Recipe("exim", ("exim4-daemon-light",))
+    return [layer.ensure(os.environ.get("LAB_SUITE", "bookworm"), recipe, print)]
+
+
+@pytest.mark.parametrize("ip6, value", [("", ADDRESS), ("fd00::7", f"<; {ADDRESS} ; fd00::7")])
+def test_exim_is_bound_once(machines, ip6, value):
+    node = machines.alice.node
+    assert not node.run_editor(programs.BIND_VARIABLES + programs.EXIM.bind, ADDRESS, ip6)
+    node.run_editor(programs.CONFIGURE_VARIABLES + programs.EXIM.configure, ADDRESS, "")
+    assert f"\ninterface = {value}\n" in node.run(["exim4", "-bP", "transport", "remote_smtp"])
