@@ -23,6 +23,12 @@ DISKS = {"mail": 512, "docker": 256}
 _IMAGE_SUITE = "bookworm"
 _SOFTWARE = Recipe("suite", ("postfix", "dovecot-imapd", "dovecot-lmtpd", "redis-tools"))
 
+_CAPABILITIES = (
+    "{cap_drop: [ALL], "
+    "cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, NET_BIND_SERVICE, SETGID, SETUID, SYS_CHROOT]}"
+)
+"""The nodes lack MKNOD, which is one of Docker's defaults."""
+
 _PACK = r"""
 useradd --uid 5000 --user-group vmail
 cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf
@@ -127,7 +133,7 @@ x-common: &common
   image: suite:1
   restart: always
   stop_grace_period: 2s
-  cap_drop: [MKNOD]  # the nodes lack this capability
+  <<: {_CAPABILITIES}
 services:
   postfix:
     <<: *common
@@ -177,7 +183,7 @@ services:
   mail:
     image: suite:1
     container_name: studio
-    cap_drop: [MKNOD]
+    <<: {_CAPABILITIES}
     command: sh -c 'sh /conf/dovecot.sh & exec sh /conf/postfix.sh'
     ports: ["25:25", "143:143"]
     volumes: ["./conf:/conf:ro", "mail:/mail", "./state/spool:/var/spool/postfix"]

@@ -38,7 +38,7 @@ def traffic(lab):
 
 def test_setup_asks_for_a_test_mailbox_and_moves_a_project_in_roots_home(lab, traffic):
     mailbox = [["address of the test mailbox", PROBE], ["IMAP password", PASSWORD]]
-    result = answer(lab, *mailbox, STEPWISE, ["^restart", "n"])
+    result = answer(lab, *mailbox, STEPWISE, ["^restart bob", "n"], ["^restart alice", "n"])
     assert "Docker is running in the cluster" in words(result), prompts(result)
     assert check(lab, healthy(lab)).returncode == 0
 

@@ -76,7 +76,7 @@ def test_power_cut_leaves_a_new_image_and_the_mailboxes_usable(lab, traffic):
     lab.poweroff("alice")
     wait_for_site(lab, "bob")
     traffic.flows("after the power cut")
-    assert sh(lab, "bob", "docker run --rm --cap-drop MKNOD suite:2 cat /new") == "2"
+    assert sh(lab, "bob", "docker run --rm --cap-drop ALL suite:2 cat /new") == "2"
     assert log_in(lab, ANNA, PASSWORD).select("INBOX")[0] == "OK"
 
 

@@ -74,7 +74,7 @@ class WatchQuestions:
         elif not self._questions.is_resumed:
             self._ask_alerts(is_brief)
             if with_mailbox or not is_brief:
-                self._ask_mailbox()
+                self._ask_mailbox(is_required=with_mailbox)
         # Fail now if a node's settings file has an invalid line, which a rewrite would lose.
         if self.answers:
             for node in self._pair.nodes:
@@ -177,7 +177,7 @@ class WatchQuestions:
         )
         return settings
 
-    def _ask_mailbox(self) -> None:
+    def _ask_mailbox(self, *, is_required: bool) -> None:
         if self._current.test_mailbox:
             self._terminal.say(
                 f"The test mailbox is {self._current.test_mailbox}, as set in {FILE}."
@@ -190,8 +190,8 @@ class WatchQuestions:
         while address := empty_if_none(
             self._questions.ask(
                 "test-mailbox",
-                f"address of the test mailbox; or '{NONE}'",
-                NONE,
+                "address of the test mailbox" + ("" if is_required else f"; or '{NONE}'"),
+                "" if is_required else NONE,
                 lambda text: empty_if_none(text) and _validate_test_address(text),
             )
         ):
