@@ -183,6 +183,7 @@ services:
   mail:
     image: suite:1
     container_name: studio
+    stop_grace_period: 2s
     <<: {_CAPABILITIES}
     command: sh -c 'sh /conf/dovecot.sh & exec sh /conf/postfix.sh'
     ports: ["25:25", "143:143"]

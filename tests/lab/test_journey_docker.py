@@ -60,6 +60,7 @@ def test_setup_moves_docker_while_messages_arrive(lab, traffic):
     assert "Docker is running in the cluster, on alice" in output
     assert "Redis in club-redis has no append-only file" in output
     assert "a message reached" not in output and "closes port" not in output
+    assert not succeeds(lab, "alice", "journalctl -u docker | grep 'Cannot kill container'")
     assert "dora@" in sh(lab, "alice", "docker exec club-postfix postqueue -p")
     assert check(lab, healthy(lab)).returncode == 0
 

@@ -15,6 +15,8 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.products.dovecot import doveadm
 from mailha.products.postfix import settings as postfix
+from mailha.site.docker.storage import container_mounts
+from mailha.site.places import is_within
 
 SUBJECT = "mailha-rehearsal"
 """The prefix of the subject of each test message."""
@@ -44,10 +46,11 @@ def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str
     """Return the number of messages per user, or per folder if the users cannot be listed."""
     users = doveadm.list_users(machine) if server == "dovecot" else []
     if not users:
+        second_views = [] if server else container_mounts(machine)
         return {
             directory: len(message_files(directory, names))
             for directory, names in walk(machine, directories)
-            if message_files(directory, names)
+            if message_files(directory, names) and not is_within(directory, second_views)
         }
     return doveadm.count_messages(machine, users)
 

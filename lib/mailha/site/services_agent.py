@@ -78,8 +78,10 @@ def start(call: Call, machine: Machine) -> None:
         docker.prepare(call, machine, site)
     records.write(machine, Group(call.resource, SYSTEMD, [
         Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
-    _systemctl(call, machine, "reset-failed", [unit.name for unit in units])
-    _systemctl(call, machine, "start", [unit.name for unit in units])
+    # systemd honours After=docker.service only if Docker's job is already queued.
+    names = sorted((unit.name for unit in units), key=lambda name: name not in engine.OWN_UNITS)
+    _systemctl(call, machine, "reset-failed", names)
+    _systemctl(call, machine, "start", names)
     is_essential = part in (MAILSERVER, MTA)
     late = _wait_until_up(call, machine, units, call.time_left() - 2 if is_essential
                           else min(READY_TIMEOUT, call.time_left() - 2))
@@ -135,14 +137,13 @@ def stop(call: Call, machine: Machine) -> None:
     """Stop the units of one part and all other units in their packages. Kill what remains."""
     patterns = _units_to_stop(call, machine)
     records.remove_or_warn(call, machine)
-    if engine.UNIT in patterns:
-        # Docker comes first, because it would start the containers again. containerd comes last,
-        # and the helpers that it leaves after a crash of Docker never exit by themselves.
-        _stop_units(call, machine, [name for name in patterns if name != engine.RUNTIME_UNIT])
+    ordinary, of_docker, runtime = engine.stop_order(patterns)
+    _stop_units(call, machine, ordinary)
+    if of_docker:
+        _stop_units(call, machine, of_docker)
         docker.end_containers(call, machine)
-        _stop_units(call, machine, patterns, kill_after=5.0)
-    else:
-        _stop_units(call, machine, patterns)
+    # The helpers that containerd leaves after a crash of Docker never exit by themselves.
+    _stop_units(call, machine, runtime, kill_after=5.0)
     for name in patterns:
         _downtime(call, machine, name).reset()
     if call.resource.endswith(SERVICES):

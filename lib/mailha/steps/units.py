@@ -18,6 +18,7 @@ from mailha.pair.node import Node, NodeUnreachable
 from mailha.services import contents, guards
 from mailha.services.contents import Contents
 from mailha.site import unit_guards
+from mailha.site.docker import engine
 from mailha.site.model import Pair
 from mailha.steps.state import PAUSED, STOPPED, Uncommitted
 from mailha.steps.step import Step
@@ -94,7 +95,7 @@ def reset_failed(node: Node, names: Collection[str]) -> None:
 
 def stop(node: Node, names: Collection[str]) -> None:
     """Stop the named units that are active. Raises errors.Failed."""
-    if active := running(node, names):
+    for active in filter(None, engine.stop_order(running(node, names))):
         node.run(["systemctl", "stop", "--", *active], timeout=STOP_TIMEOUT)
 
 

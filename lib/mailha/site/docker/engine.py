@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any, Iterator, NamedTuple
+from typing import Any, Iterator, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node.cgroups import default_path
@@ -19,6 +19,7 @@ from mailha.services.contents import MAILSERVER, Contents
 
 TITLE = "Docker"
 UNIT, RUNTIME_UNIT = "docker.service", "containerd.service"
+OWN_UNITS = (UNIT, "docker.socket", RUNTIME_UNIT)
 SOCKET = "/run/docker.sock"
 
 MAIL_PORTS = frozenset((25, 110, 143, 465, 587, 993, 995))
@@ -97,6 +98,18 @@ def public_ports(site: Contents) -> set[int]:
 def mail_ports(site: Contents) -> set[int]:
     """Return the public_ports() for SMTP, IMAP and POP3."""
     return public_ports(site) & MAIL_PORTS
+
+
+def stop_order(names: Sequence[str]) -> tuple[list[str], list[str], list[str]]:
+    """Split units into those that may use Docker, Docker, and containerd.
+
+    One systemctl command would ignore this order, and Docker could then only kill its containers.
+    """
+    return (
+        [name for name in names if name not in OWN_UNITS],
+        [name for name in names if name in OWN_UNITS and name != RUNTIME_UNIT],
+        [name for name in names if name == RUNTIME_UNIT],
+    )
 
 
 def is_running(machine: Machine) -> bool:

@@ -162,8 +162,7 @@ def _has_lasting_data(machine: Machine, container: Container, path: str) -> bool
 
 
 def _restart_problems(machine: Machine, site: Contents, running: Sequence[Container]) -> Problems:
-    own_units = (engine.UNIT, engine.RUNTIME_UNIT, "docker.socket")
-    if any(unit.name not in own_units for unit in site.of_part(MAILSERVER)):
+    if any(unit.name not in engine.OWN_UNITS for unit in site.of_part(MAILSERVER)):
         return  # the administrator's unit may start them
     projects = {container.compose("project") for container in running if container.mail_ports}
     for container in running:

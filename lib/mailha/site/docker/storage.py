@@ -65,12 +65,19 @@ class ContainerPaths:
         if os.path.isfile(root + path):
             self.files.append(path)
         elif os.path.isdir(root + path) and may_move(path):
-            # A home cannot move alone, because its owner must still log in on the standby.
-            self.directories.append("/home" if os.path.dirname(path) == "/home" else path)
+            self.directories.append(_whole(path))
         while named.strip("/"):
             if os.path.islink(root + named) and not is_within(named, COPIED):
                 self.files.append(named)
             named = os.path.dirname(named)
+
+
+def _whole(directory: str) -> str:
+    """Return what moves for the sake of a directory."""
+    if os.path.dirname(directory) == "/home":
+        return "/home"  # only then does an administrator keep a home on the standby
+    entry = re.match("/root/[^./][^/]*", directory)
+    return entry[0] if entry else directory
 
 
 def roots(machine: Machine) -> list[str]:

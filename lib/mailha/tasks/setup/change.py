@@ -23,7 +23,7 @@ from mailha.pair.paths import DIRECTORY
 from mailha.site import devices
 from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
 from mailha.site.model import Pair, Site
-from mailha.steps import cluster, config_sync, corosync, fencing_changes
+from mailha.steps import cluster, config_sync, corosync, docker, fencing_changes
 from mailha.steps.fencing_changes import CERTIFICATE, NEW_PASSWORD_SUFFIX
 from mailha.steps.step import Step
 from mailha.steps.watchdog import VerifyWatchdog
@@ -116,6 +116,11 @@ def plan(
             node_timeout.with_timeout(node.run(["cat", corosync.FILE]), change.node_timeout)
     if change.more_addresses is not None:
         _verify_more_addresses(pair, change, change.more_addresses)
+    for ip in (change.address6, *(change.more_addresses or ())):
+        if ":" in ip and ip not in pair.site.ips:
+            docker.require_movable(
+                pair.active, pair.site.contents._replace(more_addresses=[*pair.site.ips, ip])
+            )
     for script, password in passwords.items():
         for node in pair.nodes:
             devices.write_password(node, script + NEW_PASSWORD_SUFFIX, password)

@@ -257,15 +257,7 @@ class Rehearse(Uncommitted):
         """Send a test message through all filters, and return the result for the administrator."""
         findings, outcome = self._findings, None
         for recipient in findings.recipients:
-            outcome = self.node.call(
-                delivery.send_test,
-                server=self.site.contents.server,
-                address=self.site.ip,
-                recipient=recipient,
-                directories=self._directories,
-                queues=self._findings.queues,
-                timeout=messages.COUNT_TIMEOUT,
-            )
+            outcome = self._send_to(recipient)
             # A user's mail may be forwarded to another server, which is locked out. In that case
             # try the next recipient.
             if outcome["code"] == 250:
@@ -285,6 +277,28 @@ class Rehearse(Uncommitted):
             {f"the header {name} of the test message": "present" for name in outcome["headers"]}
         )
         return f"; a test message for {recipient} {outcome['result']}"
+
+    def _send_to(self, recipient: str) -> dict[str, Any]:
+        """Send the test message. A filter in a container may still be starting, so retry there."""
+        outcome: dict[str, Any] = {}
+
+        def is_final() -> bool:
+            outcome.update(
+                self.node.call(
+                    delivery.send_test,
+                    server=self.site.contents.server,
+                    address=self.site.ip,
+                    recipient=recipient,
+                    directories=self._directories,
+                    queues=self._findings.queues,
+                    timeout=messages.COUNT_TIMEOUT,
+                )
+            )
+            is_deferred = outcome["code"] // 100 == 4 and outcome["result"] != delivery.QUEUED
+            return not (is_deferred and engine.is_mail_server(self.site.contents))
+
+        wait_until(docker.TIMEOUT, is_final)
+        return outcome
 
     def _require_no_new_mail(self, before: Mapping[str, int]) -> dict[str, int]:
         """Return the current counts. Raises LockoutBreached if a real message has arrived."""
