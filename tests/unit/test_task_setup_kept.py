@@ -6,10 +6,13 @@ from __future__ import annotations
 import pytest
 import sample_sites
 from fake_pair import FakePair
+from fake_pair.fencing import BMCS
 from fake_pair.machine import BOOT_TIME
 from fake_pair.pair import ADDRESSES
 from test_task_setup import (  # noqa: F401 (a fixture)
     ADDRESS,
+    DISK,
+    PASSWORD,
     SETUP,
     assert_is_complete,
     assert_is_single,
@@ -17,9 +20,10 @@ from test_task_setup import (  # noqa: F401 (a fixture)
     without_scheduler,
 )
 
+from mailha.console import questions
 from mailha.products.postfix.settings import MASTER_CF
 from mailha.services import contents
-from mailha.site import boot_addresses, model
+from mailha.site import boot_addresses, model, watch_settings
 from mailha.site.docker import engine
 from mailha.steps import corosync, docker
 from mailha.sync import hosts
@@ -27,6 +31,7 @@ from mailha.tasks.setup.steps import kept
 
 SECOND, UNUSED, NEW = "203.0.113.101", "203.0.113.102", ADDRESSES["alice"]
 INTERFACES = "/etc/network/interfaces"
+PREPARATION = ["WriteWatchSettings", "WriteWatchSettings", "KeepAddresses"]
 
 
 def boot_with(machine, *ips):
@@ -57,7 +62,7 @@ def assert_serves(pair):
 def renumbered():
     pair = old_server()
     assert_is_refused(pair, f"{INTERFACES} on alice still assigns {ADDRESS}")
-    assert f"={ADDRESS}" in pair.alice.read(MASTER_CF) and pair.applied == ["KeepAddresses"]
+    assert f"={ADDRESS}" in pair.alice.read(MASTER_CF) and pair.applied == PREPARATION
     boot_with(pair.alice, NEW)
     assert_serves(pair)
     return pair
@@ -76,6 +81,34 @@ def test_all_addresses_float_and_only_the_bound_ones_are_required():
     assert hosts.shared(pair.alice, contents.read(pair.alice), line, []) == [line]
     assert pair.run("switchover --yes").code == 0
     assert all(pair.reach(ip) is pair.bob for ip in required)
+
+
+def test_typed_secrets_outlast_the_renumbering(monkeypatch):
+    pair, webhook = old_server(), "https://alerts.example.net/token"
+    typed = {
+        "the other machine": pair.bob.address,
+        "disk for the mail": DISK,
+        "address for alerts": webhook,
+        "fencing method": "bmc",
+        "user of the BMCs": "fencing",
+        "addresses of the BMCs": f"{BMCS['alice']} {BMCS['bob']}",
+        "password": PASSWORD,
+        "carry out": "y",
+    }
+    asked = []
+
+    def type_answer(prompt, remedy):
+        assert prompt not in asked
+        asked.append(prompt)
+        return next((answer for words, answer in typed.items() if words in prompt), "")
+
+    for name in ("read", "read_secret"):
+        monkeypatch.setattr(questions, name, type_answer)
+    assert "still assigns" in pair.run("setup").err
+    asked.clear()
+    boot_with(pair.alice, NEW)
+    assert "This machine is reset now" in pair.run("setup").out and not asked
+    assert all(webhook in machine.read(watch_settings.FILE) for machine in (pair.alice, pair.bob))
 
 
 def test_script_sets_the_source_address_of_containers():
@@ -103,7 +136,7 @@ def test_each_remaining_use_of_the_address_is_refused():
     assert_is_refused(pair, f"{INTERFACES} on bob assigns {SECOND}")
     pair.alice.write(corosync.FILE, f"ring0_addr: {ADDRESS}\n")
     assert_is_refused(pair, f"{ADDRESS} cannot float")
-    assert pair.applied == ["KeepAddresses"]
+    assert pair.applied == PREPARATION
 
 
 def test_address_that_was_added_by_hand_needs_a_boot_before_the_move():

@@ -94,11 +94,8 @@ class NewPairSetup:
         cluster_steps.append(node_timeout.SetNodeTimeout(nodes, answers.node_timeout))
         with progress.reported(self._terminal.line, lambda: "comparing the users and packages"):
             changes = standby_changes(pair, answers.inventory, answers.conflicts)
-        preparation = [
-            *watch_timer.settings_steps(pair, answers.watch_answers),
-            *standby_steps(pair, answers.inventory, answers.conflicts),
-            *cluster_steps,
-        ]
+        settings = watch_timer.settings_steps(pair, answers.watch_answers)
+        preparation = [*standby_steps(pair, answers.inventory, answers.conflicts), *cluster_steps]
         fencing_tests = plan.fencing_steps(self._machine, pair.site, nodes)
         disk_steps = plan.disk_steps(pair, nodes, setup_id, answers.disks.resource)
         migration = move.MigrationPlan(
@@ -115,6 +112,7 @@ class NewPairSetup:
             self._terminal.items(changes)
             runner.show(
                 [
+                    *settings,
                     *keeping.steps(),
                     *preparation,
                     *fencing_tests,
@@ -132,6 +130,8 @@ class NewPairSetup:
             changes.append(("  Cluster", _describe_cluster(links, answers.node_timeout)))
         keeping.describe()
         self._confirm_plan(pair, nodes, answers, changes, fencing_tests)
+        # The settings hold the typed secrets, for which a postponed run does not ask again.
+        runner.run(settings, self._terminal.line)
         keeping.prepare()
         runner.run(preparation, self._terminal.line)
         for step in fencing_tests:
