@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import re
 
@@ -12,12 +13,15 @@ from fake_pair.provider import COMMAND, RESOURCE, FakeProvider
 from test_task_drill import drill
 from test_task_drill import pair as fenced_pair  # noqa: F401
 from test_task_setup import ADDRESS, SETUP, two_machines, without_scheduler  # noqa: F401
+from test_task_setup_kept import boot_with
 from test_task_update import UPDATE, offering
 
 from mailha.alerts import delivery
+from mailha.console.questions import Questions
 from mailha.products.product import Primitive
 from mailha.site import address_move, model
 from mailha.site.patch import Patch
+from mailha.tasks.setup import routed_questions
 from mailha.tasks.setup.steps.routed import SENT_AWAY
 
 PUBLIC = "198.51.100.100"
@@ -127,6 +131,39 @@ def test_undo_brings_back_the_address_that_the_rollback_could_not():
     pair.provider.refuses, pair.provider.node = lambda node: False, "bob"
     assert pair.run("setup --undo --yes").code == 0, pair.result
     assert pair.provider.node == "alice"
+
+
+def test_present_address_returns_after_a_rollback_and_then_floats():
+    pair = rented_machines()
+    boot_with(pair.alice, pair.alice.address, PUBLIC)
+    assert f"still assigns {PUBLIC}" in fails(pair, SETUP)
+    boot_with(pair.alice, pair.alice.address)
+    pair.bob.functions["messages.count"] = lambda machine, **arguments: {}
+    assert "is unknown on bob" in fails(pair, SETUP)
+    assert pair.provider.requests[-2:] == ["bob", "alice"] and pair.reach(PUBLIC) is pair.alice
+    del pair.bob.functions["messages.count"]
+    assert pair.run(SETUP).code == 0, pair.result
+    assert pair.provider.node == pair.cluster.active == "alice"
+
+
+def test_own_public_address_of_a_machine_is_refused():
+    pair = rented_machines()
+    with pair.nodes() as nodes:
+        questions = Questions(pair.alice, {"address-command": COMMAND})
+        problem = routed_questions.validate_outside(questions, nodes, pair.alice.address, "")
+    assert "alice needs that address" in problem
+
+
+def test_dialogue_lets_a_mistyped_address_and_command_be_corrected(monkeypatch):
+    pair, private = rented_pair(), ipaddress.IPv4Network("10.0.0.0/24")
+    typed = iter(["n", "y", "/missing", COMMAND, "3min", ""])
+    monkeypatch.setattr("mailha.console.questions.read", lambda *arguments: next(typed))
+    with pair.nodes() as nodes:
+        questions = Questions(pair.alice, None)
+        assert routed_questions.validate_outside(questions, nodes, "10.0.1.7", str(private))
+        assert not routed_questions.validate_outside(questions, nodes, PUBLIC, str(private))
+        mover = routed_questions.ask(questions, model.Pair(pair.site, *nodes), private, reuse=False)
+    assert list(mover.parameters.values()) == [pair.site.ip, COMMAND, "3min", "true"]
 
 
 def test_declined_outside_test_raises_no_alarm():

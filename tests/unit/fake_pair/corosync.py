@@ -16,7 +16,8 @@ def addresses(machine, command):
     own = [{"local": machine.address, "prefixlen": 24, "dynamic": machine.uses_dhcp}]
     for ip in sorted(machine.sockets.addresses - {machine.address, "127.0.0.1"}):
         if ":" not in ip:
-            own.append({"local": ip, "prefixlen": 24, "secondary": True})
+            is_near = ip.rpartition(".")[0] == machine.address.rpartition(".")[0]
+            own.append({"local": ip, "prefixlen": 24 if is_near else 32, "secondary": is_near})
     return json.dumps([{"ifname": INTERFACE, "addr_info": own}])
 
 

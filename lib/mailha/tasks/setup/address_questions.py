@@ -44,7 +44,9 @@ def ask(
     # An answers file must name the present address, because keeping it needs the administrator.
     present = "" if questions.is_unattended else _present_in(nodes[0], [str(link.network)])
     question = "floating address for the mail clients, "
-    if present:
+    if default_interface(nodes[0]) not in ("", *(card.name for card in link.cards)):
+        question += "one that your provider moves or "
+    elif present:
         question += f"the present one of {nodes[0].name} (DNS needs no change) or "
     question += f"an unused one in {link.network}"
     if not ip:

@@ -33,6 +33,9 @@ def validate_outside(questions: Questions, nodes: Sequence[Node], ip: str, netwo
         return f"{problem}; if your provider moves it, add '{COMMAND}: PATH'"
     if not all(map(corosync.default_interface, nodes)):
         return f"{problem}, and a provider's address needs a default route on both machines"
+    for node in nodes:
+        if corosync.cards(node)[0].interface.ip == address:
+            return f"{node.name} needs that address to reach the provider; use an additional one"
     if questions.proposed(COMMAND):
         return ""
     return "" if questions.agree("", f"{problem}; does your provider move it") else problem
