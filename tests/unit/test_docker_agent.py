@@ -8,6 +8,7 @@ from fake_docker import FakeDocker
 from fake_machine import FakeUnit, Program, Script
 from test_site_services_agent import make  # noqa: F401
 
+from mailha.node.commands import ChildResult
 from mailha.services import contents
 from mailha.services.contents import MAILSERVER, Contents, SiteUnit
 from mailha.site.docker.engine import UNIT
@@ -106,6 +107,20 @@ def test_time_in_maintenance_mode_does_not_count(node):
 def test_docker_that_hangs_is_a_failure_after_two_minutes(node):
     node.docker.is_hung = True
     assert node.watch(110) == [0, 190] and node.watch(30) == [190, 1]
+
+
+def test_new_mail_port_is_kept_off_the_proxy(node):
+    node.machine.children.answer(["nft"], function=nft_without_tables(commands := []))
+    node.docker.add("submission", 587)
+    assert node.watch(10) == [0] and "tcp dport 587 reject" in commands[-1]
+
+
+def nft_without_tables(commands):
+    def run(ran):
+        commands.append(ran.argv[1])
+        return ChildResult(int(ran.argv[1].startswith("list")), b"", b"")
+
+    return run
 
 
 def test_lost_firewall_rules_are_a_failure(node):

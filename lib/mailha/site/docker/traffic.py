@@ -10,10 +10,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import zlib
 from typing import Mapping
 
+from mailha.common import errors
 from mailha.node import sockets
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
@@ -28,7 +30,7 @@ DELETE = f"table {TABLE}; delete table {TABLE}"
 
 def load(machine: Machine, site: Contents) -> None:
     """Load the table, unless it is up to date. Raises errors.Failed."""
-    addresses, ports = _sources(machine, site), sorted(engine.mail_ports(site))
+    addresses, ports = _sources(machine, site), _ports(machine, site)
     # The name of this chain shows for which addresses and ports the table was made.
     chain = f"no_proxy_{zlib.crc32(repr((addresses, ports)).encode()):08x}"
     listing = ["nft", f"list chain {TABLE} {chain}"]
@@ -55,6 +57,15 @@ def unload(machine: Machine) -> None:
 def source_table(machine: Machine, site: Contents) -> str:
     """Return nft's argument that only sets the source address. Raises errors.Failed."""
     return _table({"source": _source_rules(_cards(machine, _sources(machine, site)))})
+
+
+def _ports(machine: Machine, site: Contents) -> list[int]:
+    """Return the site's mail ports, and any that a container has got since the last setup."""
+    ports = engine.mail_ports(site)
+    with contextlib.suppress(errors.Failed):  # Docker has not started yet
+        for container in engine.containers(machine):
+            ports |= {port.number for port in container.mail_ports}
+    return sorted(ports)
 
 
 def _sources(machine: Machine, site: Contents) -> list[str]:
