@@ -60,6 +60,7 @@ def disk_steps(
         steps += [volumes.CreateMirror(node, pair, drbd_definition) for node in nodes]
         steps.append(volumes.StartMirror(pair))
     for volume in site.volumes:
+        # Docker relies on this: it does not flush the files of an image that it has pulled.
         journal_data = not server or server.journals_data(volume.directories)
         steps.append(volumes.FormatDisk(pair, volume, setup_id, journal_data=journal_data))
     return steps
