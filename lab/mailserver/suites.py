@@ -154,6 +154,7 @@ services:
   redis:
     <<: *common
     container_name: club-redis
+    restart: unless-stopped
     command: redis-server --dir /data
     volumes: ["/root/redis:/data"]
     networks:

@@ -115,6 +115,13 @@ def test_stopped_container_is_named_and_restarted_alone(lab, traffic):
     assert sh(lab, node, started) == before
 
 
+def test_all_containers_run_again_after_a_crash_of_docker(lab, traffic):
+    pid = "docker inspect --format '{{.State.Pid}}' club-redis || echo 0"
+    before = sh(lab, "bob", f"{pid}; pkill -KILL -x dockerd")
+    wait_for("a new Redis", lambda: sh(lab, "bob", pid) not in (before, "0"))
+    traffic.flows("after the crash")
+
+
 def test_switchover_ends_containers_that_outlive_docker(lab, traffic):
     healthy(lab)
     boot = sh(lab, "bob", "systemctl show --property=UserspaceTimestamp")

@@ -92,6 +92,18 @@ def test_fault_that_no_restart_repairs_leaves_docker_running(node, capfd, change
     assert [node.call("stop"), node.call("start")] == [0, 0]
 
 
+@pytest.mark.parametrize("has_crashed, commands", [(True, ["restart filter"]), (False, [])])
+def test_container_that_a_crash_of_docker_has_stopped_does_not_stay_down(
+    node, has_crashed, commands
+):
+    container = node.docker.add("filter", policy="unless-stopped")
+    node.watch(10)
+    container["State"] = "exited"
+    if has_crashed:
+        node.machine.files.put("/run/docker.pid", b"4711")
+    assert node.watch(30) == [0] and node.docker.commands == commands
+
+
 def test_slow_start_of_a_container_is_reported_but_not_interrupted(node):
     node.smtp.mode = "refuses"
     assert node.watch(600) == [0, 190] and not node.docker.commands

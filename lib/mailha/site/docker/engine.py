@@ -20,7 +20,7 @@ from mailha.services.contents import MAILSERVER, Contents
 TITLE = "Docker"
 UNIT, RUNTIME_UNIT = "docker.service", "containerd.service"
 OWN_UNITS = (UNIT, "docker.socket", RUNTIME_UNIT)
-SOCKET = "/run/docker.sock"
+SOCKET, PID_FILE = "/run/docker.sock", "/run/docker.pid"
 
 MAIL_PORTS = frozenset((25, 110, 143, 465, 587, 993, 995))
 

@@ -54,12 +54,14 @@ class ContainerHistory:
     """What earlier monitors have seen. The times are monotonic.
 
     answered: by container id, the protocols in which it has sent a banner.
+    running: by container id, the pid of the Docker under which it was last seen running.
     since: when each present fault began, or was last acted upon.
     monitored, asked: the last monitor, and the last one that has asked for the banners.
     """
 
     def __init__(self, machine: Machine) -> None:
         self.answered: dict[str, list[str]] = {}
+        self.running: dict[str, str] = {}
         self.since: dict[str, float] = {}
         self.monitored = self.asked = -BANNER_INTERVAL
         with contextlib.suppress(OSError, ValueError, TypeError, errors.Failed):
@@ -77,6 +79,8 @@ def monitor(call: Call, machine: Machine, site: Contents) -> None:
     Raises errors.Degraded for a fault, and errors.Failed if Docker itself must be restarted.
     """
     history, now = ContainerHistory(machine), machine.clock.monotonic()
+    if now - history.monitored >= FORGET_AFTER:
+        history.since, history.running = {}, {}
     faults = []
     try:
         traffic.load(machine, site)
@@ -86,7 +90,7 @@ def monitor(call: Call, machine: Machine, site: Contents) -> None:
         history.asked = now
     seconds = call.time_left() / 3 if history.asked == now else 0.0
     faults += find_faults(machine, site, history, seconds)
-    earlier = history.since if now - history.monitored < FORGET_AFTER else {}
+    earlier = history.since
     history.since = {fault.text: earlier.get(fault.text, now) for fault in faults}
     history.monitored = now
     for fault in faults:
@@ -123,7 +127,7 @@ def find_faults(
     deadline = machine.clock.monotonic() + seconds
     try:
         containers = engine.containers(machine)
-        faults = list(_dead(machine, site, containers))
+        faults = list(_dead(machine, site, containers, _orphans(machine, history, containers)))
     except errors.Failed as error:
         return [ContainerFault("Docker does not answer", str(error), HUNG_LIMIT)]
     history.answered = {
@@ -153,8 +157,29 @@ def _missing_ports(site: Contents, containers: Sequence[Container]) -> set[int]:
     return missing
 
 
+def _orphans(
+    machine: Machine, history: ContainerHistory, containers: Sequence[Container]
+) -> list[Container]:
+    """Return the containers that have not come back after a restart of Docker.
+
+    After a crash, Docker stops its old containers, and records that as the administrator's wish.
+    With 'restart: unless-stopped' it then never starts them again.
+    """
+    daemon, orphans = "", []
+    with contextlib.suppress(OSError):
+        daemon = machine.files.read(engine.PID_FILE).decode()
+    before, history.running = history.running, {}
+    for container in containers:
+        if container.is_running:
+            history.running[container.id] = daemon
+        elif before.get(container.id, daemon) != daemon:
+            history.running[container.id] = before[container.id]
+            orphans.append(container)
+    return orphans
+
+
 def _dead(
-    machine: Machine, site: Contents, containers: Sequence[Container]
+    machine: Machine, site: Contents, containers: Sequence[Container], orphans: Sequence[Container]
 ) -> Iterator[ContainerFault]:
     """Yield the containers that should be running. A job that has ended is none of them."""
     missing = _missing_ports(site, containers)
@@ -163,16 +188,19 @@ def _dead(
             continue
         ports = expected_ports(machine, site, container) if missing else set()
         missing -= ports
+        policy = engine.restart_policy(machine, container)
         if container.state == "restarting":
             yield _fault(container, "keeps exiting")
         elif container.state == "paused":
             yield _fault(container, "is paused", STOPPED_LIMIT)
-        elif ports or engine.restart_policy(machine, container) == "always":
+        elif container in orphans and policy == "unless-stopped":
+            yield _fault(container, "has stopped with Docker", limit=0.0)
+        elif ports or policy == "always":
             yield _fault(container, "is stopped", STOPPED_LIMIT)
     if missing:
         yield ContainerFault(
             f"no container publishes port {min(missing)}",
-            "run 'docker compose up -d'; if the port is retired, run 'mailha setup'",
+            "start the Compose project; if the port is retired, run 'mailha setup'",
         )
 
 

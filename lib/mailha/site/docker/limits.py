@@ -108,7 +108,7 @@ def _network_problems(machine: Machine, site: Contents, running: Sequence[Contai
                 yield (
                     f"{container.name} publishes port {port.number} at {port.address}, which is "
                     "not a floating address",
-                    "remove the address from 'ports:', and run 'docker compose up -d'",
+                    "remove the address from all 'ports:', and create the container again",
                 )
         for network in container.networks:
             if (driver := drivers.get(network["NetworkID"], "")) in ("macvlan", "ipvlan"):
@@ -173,5 +173,5 @@ def _restart_problems(machine: Machine, site: Contents, running: Sequence[Contai
             if engine.restart_policy(machine, container) not in ("always", "unless-stopped"):
                 yield (
                     f"nothing would start {container.name} after a failover",
-                    "give it 'restart: always', and run 'docker compose up -d'",
+                    "give it 'restart: always', and create the container again",
                 )
