@@ -59,7 +59,8 @@ def test_setup_moves_docker_while_messages_arrive(lab, traffic):
     output = set_up(lab)
     assert "Docker is running in the cluster, on alice" in output
     assert "Redis in club-redis has no append-only file" in output
-    assert "a message reached" not in output and "closes port" not in output
+    for untrue in ("a message reached", "closes port", "setup resets"):
+        assert untrue not in output
     assert not succeeds(lab, "alice", "journalctl -u docker | grep 'Cannot kill container'")
     assert "dora@" in sh(lab, "alice", "docker exec club-postfix postqueue -p")
     assert check(lab, healthy(lab)).returncode == 0

@@ -76,8 +76,8 @@ def test_vocabulary(pattern, better):
 def test_only_the_editor_edits_the_files_of_the_administrator():
     """>> joins two lines if the final newline is missing, and sed -i replaces a symbolic link."""
     pattern = re.compile(r"""\s>>(?! \d)|\btee +-a|\b(sed|perl)\b[^|;]*[ "]-(\w*i\b|-in-place)""")
-    # Two logs of mailha's own, and advice that mailha does not run.
-    allowed = ('>>"$log"', '>>"$0"', "remedy=")
+    # Two logs and a record in /run of mailha's own, and advice that mailha does not run.
+    allowed = ('>>"$log"', '>>"$0"', ">>{BOOT_RECORD}", "remedy=")
     edits = []
     for path, source in SOURCES.items():
         edits += [f"{path}: {line}" for line in source.splitlines()

@@ -47,15 +47,15 @@ _ASSIGNMENT = re.compile(
 
 def find(machine: Machine, addresses: Collection[str]) -> dict[str, str]:
     """Return the files that assign one of the addresses, each with that address."""
-    wanted, found = Identity("", addresses), {}
+    wanted, assigning = Identity("", addresses), {}
     for pattern in FILES:
         for file in sorted(glob.glob(glob.escape(machine.root) + pattern)):
             if _BACKUP.search(file) or not os.path.isfile(file):
                 continue
             path = file.removeprefix(machine.root)
             if address := wanted.found_in(_assigned(read_text(machine, path))):
-                found[path] = address
-    return found
+                assigning[path] = address
+    return assigning
 
 
 def _assigned(text: str) -> bytes:

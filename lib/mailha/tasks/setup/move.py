@@ -114,6 +114,7 @@ class MigrationPlan:
     mark: the id of this setup, which the commit writes to the mail disk.
     network: the network mounts on the original node.
     close_ports: True if ports that are closed today are to be closed at the floating address.
+    keeps_addresses: True if the single server has one of the floating addresses.
     """
 
     site: Site
@@ -122,6 +123,7 @@ class MigrationPlan:
     mark: str
     network: Sequence[str] = ()
     close_ports: bool = False
+    keeps_addresses: bool = False
 
     def to_json(self) -> str:
         """Return the contents of the PLAN file."""
@@ -145,7 +147,7 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
     return [
         *_steps_while_serving(pair, plan, copy, results),
         *_steps_until_commit(pair, plan, copy, results),
-        *_steps_after_commit(pair),
+        *_steps_after_commit(pair, plan),
     ]
 
 
@@ -170,7 +172,8 @@ def _steps_until_commit(
     pair: Pair, plan: MigrationPlan, copy: transfer.CopyState, results: baseline.RehearsalResults
 ) -> Iterator[Step]:
     yield transfer.StopSingleServer(pair.active, pair)
-    yield kept.ReleaseAddresses(pair.active, pair)
+    if plan.keeps_addresses:
+        yield kept.ReleaseAddresses(pair.active, pair)
     yield transfer.LastCopy(pair, copy, results.queues)
     yield transfer.DistributeContents(pair.active, pair)
     yield configuration.CopyConfiguration(pair.standby, pair)
@@ -182,13 +185,14 @@ def _steps_until_commit(
     yield transfer.Commit(pair, plan.mark)
 
 
-def _steps_after_commit(pair: Pair) -> Iterator[Step]:
+def _steps_after_commit(pair: Pair, plan: MigrationPlan) -> Iterator[Step]:
     listed = pair.site.contents
     # Until the site has started, no step needs the standby. Its failure cannot keep the mail down.
     yield transfer.SetAside(pair)
     yield cluster.LoadSite(pair)
     yield cluster.WaitForSite(pair)
-    yield kept.RemoveKeepUnit(pair.active)
+    if plan.keeps_addresses:
+        yield kept.RemoveKeepUnit(pair.active)
     if pair.site.address_command:
         yield routed.WaitForAddress(pair, pair.site.address_command)
     yield program_settings.KeepReplaced(pair.active)

@@ -104,6 +104,7 @@ class NewPairSetup:
             setup_id,
             answers.inventory.network,
             network_questions.may_close(self._questions),
+            keeps_addresses=bool(keeping.ips),
         )
         if pair.site.ip in keeping.ips:
             migration.own = pair.site.ip  # the services may listen on no other address
@@ -197,7 +198,7 @@ class NewPairSetup:
         restarts = [
             f"{step.node.name} through its fencing device ({step.place})"
             for step in fencing_tests
-            if not step.done()
+            if not step.done() and not self._is_reset_declined(step.node.name)
         ]
         if site.watchdog:
             restarts += [
@@ -223,6 +224,9 @@ class NewPairSetup:
             "cluster", f"prepare {standby}, and make {active} and {standby} a cluster"
         ):
             raise errors.Failed("the cluster was not created", remedy="run 'mailha setup' again")
+
+    def _is_reset_declined(self, name: str) -> bool:
+        return self._questions.is_unattended and not self._questions.agree(f"reset.{name}", "")
 
     def _test_fencing(self, step: VerifyFencing, *, is_local: bool) -> None:
         """Ask for confirmation, then restart a node through its fencing device."""

@@ -214,10 +214,6 @@ class ReleaseAddresses(Uncommitted):
 
     title = "release the addresses that the mail server keeps"
 
-    def done(self) -> bool:
-        """Return True if no address is kept, or the move is committed."""
-        return super().done() or not self.node.exists(SCRIPT)
-
     def apply(self) -> None:
         """Remove the addresses. The unit stays enabled, for a power cut."""
         self.node.run(["systemctl", "stop", UNIT])
@@ -230,8 +226,8 @@ class RemoveKeepUnit(Step):
     title = f"remove {UNIT}"
 
     def done(self) -> bool:
-        """Return True if the script is gone."""
-        return not self.node.exists(SCRIPT)
+        """Return True if the script is gone after the commit."""
+        return self.node.exists(COMMITTED) and not self.node.exists(SCRIPT)
 
     def apply(self) -> None:
         """Remove the unit durably, and its script last. The addresses are not touched."""
