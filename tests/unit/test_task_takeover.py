@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from fake_pair import interrupted, serving_pair
 
@@ -108,3 +110,8 @@ def test_outdated_copy_becomes_the_current_one():
         assert mirrors.constraint(NAME) not in pair.cluster.constraints
         # Pacemaker's agent must do the real promotion.
         assert (pair.copy.disk, pair.copy.role) == (drbd.UP_TO_DATE, "Secondary")
+
+
+def test_status_does_not_call_fencing_ready_while_a_lost_node_is_not_fenced():
+    report = json.loads(without_alice().run("status --json", on="bob").out)
+    assert report["fencing"] == {"state": "warning", "text": "alice has not been fenced yet"}

@@ -164,6 +164,8 @@ def fencing(situation: Situation, findings: Sequence[Finding]) -> Part:
                   and finding.kind.topic in (catalog.FENCING, catalog.WITNESS)), None)
     if worst:
         return Part(_STATE_BY_LEVEL[worst.level], worst.found)
+    if situation.status.lost:
+        return Part(WARNING, f"{situation.status.lost[0]} has not been fenced yet")
     if situation.fencing.reason:
         return Part(WARNING, situation.fencing.reason)
     if not situation.fencing.nodes and situation.facts[situation.here].unknown:
