@@ -147,3 +147,19 @@ def test_plan_does_not_show_the_fencing_test_of_the_old_machine_as_done():
     pair = with_new_machine(serving_pair())
     assert "[open] bob: restart through the fencing device" in pair.run(f"{REPLACE} --dry-run").out
     assert not pair.applied
+
+
+def test_old_machine_is_unpaired_before_the_new_one_joins():
+    pair = with_new_machine(serving_pair())
+    peer_file = f"{peers.PEERS}/bob"
+    is_paired_after = {}
+
+    def observe(kind, text):
+        if pair.applied:
+            is_paired_after[pair.applied[-1]] = pair.alice.files.exists(peer_file)
+
+    assert pair.alice.files.exists(peer_file)
+    pair.at_moment = observe
+    pair.run(REPLACE)
+    assert not is_paired_after["RevokeSecrets"]
+    assert pair.alice.files.exists(peer_file)
