@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import bz2
+import re
 import shutil
 
 import pytest
@@ -83,6 +84,13 @@ def test_restart_of_a_resource_on_two_nodes_is_one_outage(sandbox):
                  cib(2010, ran("start", 2009), FOUND + ran("stop", 2003)))
     assert "down for at least 6 s" in report and report.count("active on alice and bob") == 1
     assert "Left to do" not in report and "unknown" not in report
+
+
+def test_outage_does_not_hide_that_the_provider_may_have_been_late(sandbox):
+    inputs = [cib(2), cib(bob=FOUND), cib(2010, ran("start", 2009), FOUND + ran("stop", 2003))]
+    assert "provider" not in why(sandbox, *inputs)
+    rented = [re.sub(r'type="\w+"', 'type="address-command"', text) for text in inputs]
+    assert "journalctl -u mailha-address@store" in why(sandbox, *rented)
 
 
 def test_stop_of_only_the_second_instance_is_no_outage(sandbox):

@@ -292,6 +292,12 @@ def remarks(incident: Incident, losses: LossAnalyzer) -> list[str]:
     sentences += [f"{resource} had been degraded on {node} since {time_of_day(since)}, for "
                   f"{max(1, incident.began - since)} s before the outage. Users may have been "
                   "affected during that time." for resource, node, since in incident.degraded]
+    for outage in incident.outages:
+        mover = incident.pe_input.resources.get(outage.resource)
+        if mover and mover.type == "address-command" and outage.is_on:
+            sentences.append(
+                "Clients may have waited longer, until the provider had moved the address: see "
+                f"'journalctl -u mailha-address@{outage.resource}' on {outage.is_on}.")
     if any(outage.unrecorded for outage in incident.outages):
         sentences.append(
             "The end of this outage is unknown: all nodes stopped before it was saved.")
