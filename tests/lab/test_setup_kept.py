@@ -58,7 +58,9 @@ def assert_serves(lab, node, subject):
 
 
 def test_renumbered_server_serves_at_its_old_addresses(lab):
-    assert "bob needs an address of its own" in words(set_up_unattended(lab, *ANSWERS))
+    assert "bob must boot with only an address of its own" in words(
+        set_up_unattended(lab, *ANSWERS)
+    )
     configure_network(lab, NEW, NEW6)
     restart(lab, "bob")
     assert_serves(lab, "bob", "renumbered")

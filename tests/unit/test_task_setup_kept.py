@@ -83,6 +83,15 @@ def test_all_addresses_float_and_only_the_bound_ones_are_required():
     assert all(pair.reach(ip) is pair.bob for ip in required)
 
 
+def test_host_name_that_still_has_the_old_address_is_a_warning():
+    pair = renumbered()
+    pair.alice.write(hosts.FILE, f"# {ADDRESS} alice\n{NEW} alice\n{ADDRESS} mail.example.com\n")
+    pair.bob.write(hosts.FILE, f"{ADDRESS} alice.example.com alice\n")
+    result = pair.run(SETUP)
+    assert result.code == 0 and "/etc/hosts on alice" not in result.err
+    assert f"/etc/hosts on bob still gives alice the address {ADDRESS}" in result.err
+
+
 def test_typed_secrets_outlast_the_renumbering(monkeypatch):
     pair, webhook = old_server(), "https://alerts.example.net/token"
     typed = {

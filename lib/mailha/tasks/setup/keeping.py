@@ -22,6 +22,7 @@ from mailha.site.docker import engine
 from mailha.site.model import Pair
 from mailha.steps import corosync, docker, runner
 from mailha.steps.step import Step
+from mailha.sync import hosts
 from mailha.tasks.setup.consent import Postponed
 from mailha.tasks.setup.steps import addresses, kept
 
@@ -72,7 +73,8 @@ class Keeping:
             self._terminal.say(
                 f"The mail server keeps {errors.join_names(self.ips)}. First, setup binds outgoing "
                 f"mail to its present address, and installs {kept.UNIT}. Then it stops, and says "
-                f"how to give {self._node.name} a new address of its own. That needs a restart."
+                f"how to change the network's configuration of {self._node.name}. That needs a "
+                "restart."
             )
 
     def prepare(self) -> None:
@@ -82,6 +84,19 @@ class Keeping:
             self._questions.remember(KEPT, " ".join(self.ips))
             runner.run(self.steps(), self._terminal.line)
             self._require_unused()
+            self._warn_of_old_host_name()
+
+    def _warn_of_old_host_name(self) -> None:
+        name = self._node.name
+        for node in self._pair.nodes:
+            for line in (node.read(hosts.FILE) or "").splitlines():
+                fields = line.partition("#")[0].split()
+                if name in fields[1:] and canonical(fields[0]) in self.ips:
+                    self._terminal.warn(
+                        f"{hosts.FILE} on {node.name} still gives {name} the address {fields[0]}, "
+                        f"so 'ssh {name}' will reach whichever node is active; enter the "
+                        "machine's own address there"
+                    )
 
     def require_boot_test(self, exempt: str) -> None:
         """Raise Postponed unless the machine has booted without the addresses.
@@ -154,13 +169,13 @@ class Keeping:
             change += f" Enter an unused address in {' and one in '.join(networks)} instead."
         parts = [
             f"{change} Do not apply the change to the running network.",
-            f"Give the name {name} the new address in /etc/hosts on both machines. Allow that "
+            f"In /etc/hosts on both machines, {name} must have its own address. Allow that "
             f"address wherever {name} connects: LDAP, databases, backup, the BMCs.",
             f"Restart {name}. {kept.UNIT} keeps the mail arriving and leaving as before.",
-            f"Log in to {name} only at its new address from then on. Run 'mailha setup' again "
+            f"Log in to {name} only at its own address from then on. Run 'mailha setup' again "
             "here: it continues with the plan. 'mailha setup --undo' cancels it.",
         ]
-        self._terminal.say(f"{name} needs an address of its own:")
+        self._terminal.say(f"{name} must boot with only an address of its own:")
         self._terminal.items([(f"  {number}", part) for number, part in enumerate(parts, 1)])
 
 
