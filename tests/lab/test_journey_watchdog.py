@@ -155,6 +155,18 @@ def test_dead_provider_is_critical_and_fences_no_node(lab, traffic, provider):
     set_move_timeout(lab, 120)
 
 
+def test_failed_test_of_the_command_is_a_warning(lab, provider):
+    node = healthy(lab)
+    run_command = f"systemctl restart mailha-address@{RESOURCE}"
+    provider.errors = [401] * 100
+    sh(lab, node, run_command)
+    wait_for("the warning", lambda: run_command in words(task(lab, node, "status")))
+    assert json.loads(task(lab, node, "status", "--json").stdout)["state"] == "warning"
+    provider.errors = []
+    sh(lab, node, run_command)
+    assert healthy(lab) == node
+
+
 def test_token_is_only_in_a_file_for_root(lab):
     output = f"/run/mailha/address-command/{RESOURCE}.output"
     assert sh(lab, active(lab), f"grep -q {TOKEN} {output}; stat -c %a {output}") == "600"

@@ -25,6 +25,7 @@ from mailha.tasks.setup import routed_questions
 from mailha.tasks.setup.steps.routed import SENT_AWAY
 
 PUBLIC = "198.51.100.100"
+DAY = 86400
 
 
 def rented_machines(answers=f"address-command: {COMMAND}\n"):
@@ -244,8 +245,31 @@ def test_repeats_are_limited_and_a_switchover_can_follow_the_address(alerts):
     pair.provider.refuses = lambda node: True
     assert pair.run("switchover --yes").code == 0, pair.result
     minutes(pair, 3)
-    assert "is reachable, but the address command keeps failing" in status(pair)["summary"]
+    assert "has arrived, but the address command keeps failing" in status(pair)["summary"]
     assert "--ignore address-command" in fails(pair, "switchover --yes")
+
+
+@pytest.mark.parametrize("outside_test", ["true", "false"])
+def test_expired_token_is_reported_before_a_failover_needs_it(outside_test, alerts):
+    pair = rented_pair(outside_test)
+    pair.provider.refuses = lambda node: True
+    pair.clock.sleep(DAY)
+    minutes(pair, 5)
+    report = status(pair, "bob")
+    assert report["state"] == "warning" and not report["is_mail_down"]
+    assert "the address command keeps failing" in report["summary"]
+    assert len(alerts) == 1 and "address command" in alerts[0]
+    pair.provider.refuses = lambda node: False
+    minutes(pair, 1)
+    assert status(pair)["state"] == "ok" and set(pair.provider.requests) == {"alice"}
+
+
+def test_healthy_provider_gets_one_request_a_day(alerts):
+    pair = rented_pair()
+    minutes(pair, 2)
+    pair.clock.sleep(DAY)
+    minutes(pair, 3)
+    assert pair.provider.requests == ["alice", "alice"] and not alerts
 
 
 def test_standby_without_its_gateway_raises_no_alarm():

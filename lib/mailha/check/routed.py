@@ -10,7 +10,7 @@ from mailha.cluster import cloud_agents
 from mailha.cluster.cib import all_resources
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.site.address_move import output_file
+from mailha.site.address_move import output_file, unit
 from mailha.site.routed import RoutedAddress
 
 
@@ -41,7 +41,10 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 
 
 def _arrival(address: RoutedAddress) -> Iterator[Finding]:
-    remedy = f"see {output_file(address.resource)}, and the provider's status"
+    remedy = (
+        f"see {output_file(address.resource)}, and the provider's status; retry with "
+        f"'systemctl restart {unit(address.resource)}'"
+    )
     if address.is_unreachable:
         yield Finding(
             catalog.ADDRESS_UNREACHABLE,
@@ -60,11 +63,11 @@ def _arrival(address: RoutedAddress) -> Iterator[Finding]:
             f"wait for up to {address.timeout:g} s",
             address.node,
         )
-    elif not address.has_succeeded and address.is_overdue:
+    elif address.is_failing or (address.is_overdue and not address.has_succeeded):
         yield Finding(
             catalog.ADDRESS_COMMAND,
             WARNING,
-            f"{address.ip} is reachable, but the address command keeps failing on {address.node}",
+            f"{address.ip} has arrived, but the address command keeps failing on {address.node}",
             "The address may not follow a failover.",
             remedy,
             address.node,

@@ -86,6 +86,7 @@ critical=false. 'mailha setup' does that.
 
 start launches mailha-address@RESOURCE.service, and returns at once. That unit runs the command
 until it succeeds, with pauses that grow from {PAUSES[0]} to {PAUSES[-1]} seconds.
+mailha-watch.timer starts it again once a day, to test the command.
 
 monitor reports "degraded" if the command has not succeeded within move_timeout.
 

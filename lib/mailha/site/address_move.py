@@ -35,7 +35,11 @@ PAUSES = (5, 10, 20, 40, 60, 120, 300)
 MAX_REPEATS = 3
 """How often a successful command is repeated while the address stays unreachable."""
 
-MOVING, MOVED = "moving", "moved"
+RETEST_INTERVAL = 86400
+"""Seconds after which a successful command runs again, to find an expired token in time."""
+
+MOVING, MOVED, FAILING = "moving", "moved", "failing"
+"""FAILING: the command has moved the address, but a later run has failed."""
 
 QUERY_TIMEOUT = 5.0
 
@@ -59,16 +63,30 @@ class MoveProgress(NamedTuple):
     problem: why the command has not succeeded, as a predicate; "" after a success.
     time: when its last run ended, on the monotonic clock.
     repeats: how often it was repeated because the address was unreachable.
+    has_moved: True if a run has succeeded since the start or the last repeat.
     """
 
     problem: str = "has not finished"
     time: float = 0.0
     repeats: int = 0
+    has_moved: bool = False
+
+    @property
+    def state(self) -> str:
+        """MOVING, MOVED or FAILING."""
+        if not self.problem:
+            return MOVED
+        return FAILING if self.has_moved else MOVING
 
 
 def attribute(resource: str) -> str:
-    """Return the node attribute with the value "SINCE moving" or "SINCE moved"."""
+    """Return the node attribute with the value "SINCE STATE"."""
     return f"mailha-move-{resource}"
+
+
+def unit(resource: str) -> str:
+    """Return the unit that runs the command."""
+    return f"mailha-address@{resource}.service"
 
 
 def output_file(resource: str) -> str:
@@ -84,7 +102,7 @@ class AddressMove:
         self._resource = resource
         self._state = StateFile(machine, DIRECTORY, resource)
         self._progress_file = f"{self._state.path}.progress"
-        self._unit = f"mailha-address@{resource}.service"
+        self._unit = unit(resource)
 
     def request(self) -> MoveRequest | None:
         """Return the request; None if the resource is stopped."""
@@ -127,7 +145,7 @@ class AddressMove:
         """Show the state to both nodes. The timer repeats this, so a failure is ignored."""
         request, value = self.request(), ""
         if request:
-            value = f"{request.since} {MOVING if self.progress().problem else MOVED}"
+            value = f"{request.since} {self.progress().state}"
         with contextlib.suppress(errors.Failed):
             pacemaker.set_attribute(self._machine, attribute(self._resource), value, QUERY_TIMEOUT)
 
@@ -141,6 +159,13 @@ class AddressMove:
         self._record(MoveProgress(repeats=progress.repeats + 1))
         self.resume()
         return True
+
+    def retest_if_due(self) -> None:
+        """Run the command again if its last success is old. The address stays where it is."""
+        progress = self.progress()
+        age = self._machine.clock.monotonic() - progress.time
+        if progress.state == MOVED and age > RETEST_INTERVAL:
+            self.resume()
 
     def reset_repeats(self) -> None:
         """Allow new repeats, because the address has been reached."""
@@ -178,10 +203,10 @@ class AddressMove:
                 problem = "is missing or cannot be executed"
             else:
                 problem = describe_exit(error.exit_code)
+            output += f"mailha: {request.command} {problem}\n".encode()
         self._machine.files.write_atomic(output_file(self._resource), output[-65536:], 0o600)
-        self._record(
-            self.progress()._replace(problem=problem, time=self._machine.clock.monotonic())
-        )
+        before, now = self.progress(), self._machine.clock.monotonic()
+        self._record(MoveProgress(problem, now, before.repeats, before.has_moved or not problem))
         return problem
 
     def _record(self, progress: MoveProgress) -> None:

@@ -39,7 +39,8 @@ class RoutedAddress(NamedTuple):
     node: where it is started; "" if nowhere.
     since: when it started there; 0 if that node has not published it.
     is_overdue: True if that is longer ago than the timeout.
-    has_succeeded: True if the last run of the command has succeeded.
+    has_succeeded: True if the command has moved the address.
+    is_failing: True if a later run of the command has failed.
     failures: how often in a row the standby's test has failed; None without a current result.
     """
 
@@ -51,6 +52,7 @@ class RoutedAddress(NamedTuple):
     since: float = 0.0
     is_overdue: bool = False
     has_succeeded: bool = False
+    is_failing: bool = False
     failures: int | None = None
 
     @property
@@ -106,7 +108,8 @@ def _with_attributes(machine: Machine, address: RoutedAddress) -> RoutedAddress:
         address = address._replace(
             since=float(since),
             is_overdue=now - float(since) > address.timeout,
-            has_succeeded=state == address_move.MOVED,
+            has_succeeded=state != address_move.MOVING,
+            is_failing=state == address_move.FAILING,
         )
     for value in pacemaker.attributes(machine, _test_attribute(address), QUERY_TIMEOUT).values():
         with contextlib.suppress(ValueError):
@@ -166,3 +169,4 @@ def watch(machine: Machine, address: RoutedAddress, here: str, log: Callable[[st
         move.reset_repeats()
     elif address.is_unreachable and move.repeat():
         log(f"{address.problem}; repeating the command")
+    move.retest_if_due()

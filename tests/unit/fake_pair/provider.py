@@ -75,7 +75,7 @@ def run_unit(machine):
         with machine.process():
             move = AddressMove(machine, RESOURCE)
             request = machine.is_up and move.request()
-            if request and move.progress().problem and move.attempt(request):
+            if request and move.attempt(request):
                 machine.clock.after(30, attempt)
             else:
                 machine.systemd.installed[UNIT].active = "inactive"
