@@ -91,10 +91,17 @@ def arm(lab, *, armed=True):
     sh(lab, "alice", f"{'touch' if armed else 'rm'} /root/armed; sync /root/cut /root")
 
 
+def set_up(lab):
+    """Run setup. A half-formatted disk holds unknown data, so that needs a confirmation."""
+    if succeeds(lab, "alice", "tail -n 1 /root/cut | grep 'format /dev/san-mail'"):
+        return set_up_unattended(lab, "erase: /dev/san-mail")
+    return set_up_unattended(lab)
+
+
 def reach_trap(lab, pool, previous):
     """Run setup until it pauses, and return that run; None if the migration has finished."""
     # Only one setup runs at a time, and the previous one may still follow the migration.
-    calls = [previous if previous and not previous.done() else pool.submit(set_up_unattended, lab)]
+    calls = [previous if previous and not previous.done() else pool.submit(set_up, lab)]
     has_moved = f"{{ {COMMITTED}; }} && [ ! -e {STATE}/plan.json ]"
 
     def is_trapped():
@@ -102,7 +109,7 @@ def reach_trap(lab, pool, previous):
             return True
         if calls[-1].done():
             assert len(calls) < 5, "setup does not reach the next step"
-            calls.append(pool.submit(set_up_unattended, lab))
+            calls.append(pool.submit(set_up, lab))
         return False
 
     wait_for("the trap", is_trapped, timeout=900)

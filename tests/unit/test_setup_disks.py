@@ -113,6 +113,17 @@ def test_disk_with_data_needs_a_confirmation(monkeypatch, answers, typed, error)
         assert [volume.device for volume in choose()] == ["/dev/san"]
 
 
+@pytest.mark.parametrize("has_proof", [True, False])
+def test_answers_file_is_told_how_to_continue_an_interrupted_format(has_proof):
+    alice = with_san("alice")
+    if has_proof:
+        alice.outputs["test -e"] = ""
+    unattended = questions.Questions(FakeMachine(), {})
+    with pytest.raises(errors.Failed) as refusal:
+        disk_questions.confirm_erasing(terminal.standard(), unattended, alice, "/dev/san", "data")
+    assert ("'erase: /dev/san'" in str(refusal.value)) == has_proof
+
+
 def test_free_disks_and_volume_groups_are_listed():
     rows = [
         {**disk_of(name, None), "type": kind, "fstype": fstype, "size": size << 30, "ro": False}

@@ -46,11 +46,15 @@ def confirm_erasing(
     content = "a copy of the mail" if content == disk.LABEL else content
     terminal.warn(f"{name} on {host.name} holds {content}; all of it would be lost")
     subject = proofs.disk_contents(host, name)
-    is_confirmed = not questions.is_unattended and proofs.has(host, subject)
+    was_given_up = proofs.has(host, subject)
+    is_confirmed = was_given_up and not questions.is_unattended
     if not is_confirmed and not questions.confirm_word(
         "erase", f"to erase {name} on {host.name}, type its name again", name
     ):
-        raise errors.Failed(f"{name} holds {content}", remedy="specify an empty disk")
+        remedy = "specify an empty disk"
+        if was_given_up:
+            remedy = f"an earlier run was to erase it; to continue, answer 'erase: {name}'"
+        raise errors.Failed(f"{name} holds {content}", remedy=remedy)
     for node in sharing or [host]:
         proofs.record(node, subject)
 
