@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from serving_cluster import ServingCluster
@@ -12,6 +14,8 @@ from serving_cluster import ServingCluster
 def test_loss_of_one_link_changes_nothing(cluster: ServingCluster) -> None:
     node = cluster.active
     standby = cluster.other(node)
+    cluster.bring_to(node)  # an earlier test may have left the database on the other node
+    cluster.began = time.time()
     before = cluster.processes(node)
     # Cut the standby's LAN, because mail arrives on the LAN of the active node.
     for link in ("lan", "interconnect"):
@@ -24,7 +28,7 @@ def test_loss_of_one_link_changes_nothing(cluster: ServingCluster) -> None:
                            lambda: not cluster.links_down(node))
     cluster.all_run()
     assert cluster.processes(node) == before
-    assert cluster.refused() == []
+    assert cluster.refused(cluster.began) == []
     assert cluster.happenings("missed", "lost", "fenced", "stopped", "started") == []
 
 
