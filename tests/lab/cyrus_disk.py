@@ -137,7 +137,8 @@ class CyrusDisk(Sandbox):
         linux.shut_down_file_system(place)
         os.close(place)
         self.sh("for proc in /proc/[0-9]*; do case $(readlink $proc/exe) in */cyrus/*) "
-                "kill -9 ${proc#/proc/};; esac; done; until umount /mail; do sleep 0.1; done")
+                "kill -9 ${proc#/proc/} || :;; esac; done; "  # it may have exited just now
+                "until umount /mail; do sleep 0.1; done")
 
     def sh(self, script: str) -> str:
         """Run a shell script, assert success, and return its output."""
