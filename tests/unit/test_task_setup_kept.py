@@ -83,10 +83,11 @@ def test_all_addresses_float_and_only_the_bound_ones_are_required():
     assert all(pair.reach(ip) is pair.bob for ip in required)
 
 
-def test_host_name_that_still_has_the_old_address_is_a_warning():
+@pytest.mark.parametrize("names", ["alice.example.com alice", "Alice.example.com."])
+def test_host_name_that_still_has_the_old_address_is_a_warning(names):
     pair = renumbered()
     pair.alice.write(hosts.FILE, f"# {ADDRESS} alice\n{NEW} alice\n{ADDRESS} mail.example.com\n")
-    pair.bob.write(hosts.FILE, f"{ADDRESS} alice.example.com alice\n")
+    pair.bob.write(hosts.FILE, f"{ADDRESS} {names}\n")
     result = pair.run(SETUP)
     assert result.code == 0 and "/etc/hosts on alice" not in result.err
     assert f"/etc/hosts on bob still gives alice the address {ADDRESS}" in result.err

@@ -35,6 +35,16 @@ def read(machine: Machine, path: str = FILE) -> str:
     return ""
 
 
+def addresses_of(node: str, text: str) -> set[str]:
+    """Return the addresses that the text of FILE gives a node, with or without its domain."""
+    addresses = set()
+    for line in text.split("\n"):
+        for address, name in _entries(line.partition("#")[0].split()):
+            if node.lower() in (name, name.partition(".")[0]):
+                addresses.add(address)
+    return addresses
+
+
 def shared(machine: Machine, contents: Contents, text: str, base: Collection[str]) -> list[str]:
     """Return the lines to replicate. base: the lines that were last merged or exported."""
     redirection = _Redirection(machine, contents, base)

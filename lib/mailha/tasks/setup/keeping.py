@@ -89,14 +89,13 @@ class Keeping:
     def _warn_of_old_host_name(self) -> None:
         name = self._node.name
         for node in self._pair.nodes:
-            for line in (node.read(hosts.FILE) or "").splitlines():
-                fields = line.partition("#")[0].split()
-                if name in fields[1:] and canonical(fields[0]) in self.ips:
-                    self._terminal.warn(
-                        f"{hosts.FILE} on {node.name} still gives {name} the address {fields[0]}, "
-                        f"so 'ssh {name}' will reach whichever node is active; enter the "
-                        "machine's own address there"
-                    )
+            listed = hosts.addresses_of(name, node.read(hosts.FILE) or "")
+            for ip in sorted(listed.intersection(self.ips)):
+                self._terminal.warn(
+                    f"{hosts.FILE} on {node.name} still gives {name} the address {ip}, so SSH to "
+                    "that name will reach whichever node is active; enter the machine's own "
+                    "address there"
+                )
 
     def require_boot_test(self, exempt: str) -> None:
         """Raise Postponed unless the machine has booted without the addresses.
