@@ -108,7 +108,7 @@ def _with_attributes(machine: Machine, address: RoutedAddress) -> RoutedAddress:
         address = address._replace(
             since=float(since),
             is_overdue=now - float(since) > address.timeout,
-            has_succeeded=state != address_move.MOVING,
+            has_succeeded=state in (address_move.MOVED, address_move.FAILING),
             is_failing=state == address_move.FAILING,
         )
     for value in pacemaker.attributes(machine, _test_attribute(address), QUERY_TIMEOUT).values():
