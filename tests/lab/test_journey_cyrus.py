@@ -226,6 +226,7 @@ def test_remedy_makes_cyrus_present_a_renewed_certificate(lab):
     sh(lab, node, f"""{NEW_CERTIFICATE} -days 1; chown cyrus /etc/ssl/imap.*
         sed -i '/^tls_server_/d' /etc/imapd.conf
         printf 'tls_server_%s: /etc/ssl/imap.%s\\n' cert crt key key >>/etc/imapd.conf
+        echo 'allowstarttls: yes' >>/etc/imapd.conf    # the default is no on Debian 13
         pkill -HUP -x cyrmaster""")
     [remedy] = wait_for("the old certificate", remedies)
     sh(lab, node, f"{NEW_CERTIFICATE} -days 900; {remedy}")
