@@ -93,6 +93,13 @@ def test_host_name_that_still_has_the_old_address_is_a_warning(names):
     assert f"/etc/hosts on bob still gives alice the address {ADDRESS}" in result.err
 
 
+def test_name_of_the_service_is_not_taken_for_the_name_of_the_node():
+    pair = renumbered()
+    pair.alice.write(hosts.FILE, f"{NEW} alice\n{ADDRESS} alice.example.com\n")
+    result = pair.run(SETUP)
+    assert result.code == 0 and "still gives alice" not in result.err
+
+
 def test_typed_secrets_outlast_the_renumbering(monkeypatch):
     pair, webhook = old_server(), "https://alerts.example.net/token"
     typed = {

@@ -36,13 +36,19 @@ def read(machine: Machine, path: str = FILE) -> str:
 
 
 def addresses_of(node: str, text: str) -> set[str]:
-    """Return the addresses that the text of FILE gives a node, with or without its domain."""
-    addresses = set()
+    """Return the addresses that the text of FILE gives a node.
+
+    The node's name followed by a domain counts only if the name itself is not listed, because
+    mail.example.com may mean the site while mail means the machine.
+    """
+    exact, with_domain = set(), set()
     for line in text.split("\n"):
         for address, name in _entries(line.partition("#")[0].split()):
-            if node.lower() in (name, name.partition(".")[0]):
-                addresses.add(address)
-    return addresses
+            if name == node.lower():
+                exact.add(address)
+            elif name.startswith(f"{node.lower()}."):
+                with_domain.add(address)
+    return exact or with_domain
 
 
 def shared(machine: Machine, contents: Contents, text: str, base: Collection[str]) -> list[str]:
