@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import os
+import sys
+import time
 from typing import Any, Dict, Optional
 
 import pytest
 from ocf_agent import IN_CLUSTER, RECURRING, SampleAgent
 
-from mailha.agent import metadata, run
+from mailha.agent import loading, metadata, run
 from mailha.agent.declaration import Call
 from mailha.common import errors
 
@@ -225,6 +227,16 @@ def test_raised_finding_counts_like_a_returned_one(
     monkeypatch.setattr(sample, "agent", sample.agent._replace(findings=raising))
     assert sample.call("validate-all") == (0, "", "WARNING: cannot check\n")
     assert sample.call("validate-all", environment={"OCF_CHECK_LEVEL": "10"}).code == 1
+
+
+def test_slowly_loaded_agent_ends_before_pacemaker_kills_it(sample, monkeypatch):
+    monkeypatch.setattr(loading, "start_time", lambda: time.monotonic() - 100)
+    monkeypatch.setattr(sys, "argv", ["sample", "stop"])
+    monkeypatch.setattr(os, "_exit", lambda code: None)
+    monkeypatch.setenv("OCF_RESOURCE_INSTANCE", "mail")
+    monkeypatch.setenv("OCF_RESKEY_CRM_meta_timeout", "600000")
+    run.main(sample.agent)
+    assert 0 < sample.calls[0].time_left() < 500
 
 
 def test_action_fails_even_if_it_catches_the_timeout(

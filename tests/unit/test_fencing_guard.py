@@ -7,6 +7,7 @@ test_cluster_fencing.py tests how it judges the fencing configuration.
 from __future__ import annotations
 
 import errno
+import signal
 from typing import List
 
 import pytest
@@ -164,6 +165,17 @@ def test_monitor_and_stop_succeed_if_pacemaker_hangs(guard: GuardNode, tools: se
     guard.pacemaker.silent = tools
     for answer in (guard.monitor(), guard.stop()):
         assert answer.code == 0 and answer.reason == ""
+
+
+@pytest.mark.parametrize("tool", ["crm_mon", "fence_ipmilan"])
+def test_slow_check_of_fencing_does_not_restart_the_mail(guard, tool):
+    """Several answers that are slow, but each in time, can use up the monitor's timeout."""
+    guard.start()
+    guard.pacemaker.failed = {"st-bob": "it hangs"}
+    guard.machine.children.answer([f"/usr/sbin/{tool}"],
+                                  function=lambda _: signal.raise_signal(signal.SIGALRM))
+    answer = guard.monitor()
+    assert (answer.code, answer.reason) == (0, "")
 
 
 def test_busy_cib_is_queried_again(guard: GuardNode) -> None:

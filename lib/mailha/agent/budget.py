@@ -25,18 +25,9 @@ _ALARM_INTERVAL = 0.2
 """Seconds between two alarms."""
 
 
-def remaining(seconds: float, start_time: str, now: float) -> float:
-    """Return the remaining seconds of a timeout, at least 1.
-
-    start_time: when the timeout started, in seconds on the monotonic clock, as text from the
-        environment. An invalid or future time is treated as now.
-    now: the current time on that clock.
-    """
-    try:
-        spent = now - float(start_time)
-    except ValueError:
-        return seconds
-    return max(1.0, seconds - spent) if spent > 0 else seconds
+def remaining(seconds: float, spent: float) -> float:
+    """Return what is left of a timeout. The time that was spent never takes its last second."""
+    return max(min(1.0, seconds), seconds - spent)
 
 
 def reserve(seconds: float) -> float:
@@ -62,6 +53,18 @@ class ActionAlarm:
         self._make_error = make_error
         self._is_armed = False
         signal.signal(signal.SIGALRM, self._alarm)
+
+    def limit(self, step: Callable[[], None], seconds: float) -> None:
+        """Run a step, and raise the alarm's error if it does not end within this many seconds."""
+        try:
+            self.arm(seconds)
+            step()
+        finally:
+            self.disarm()
+            if self.failure is not None:
+                # Override the step's result, because the alarm may have interrupted the check that
+                # the result depends on.
+                raise self.failure
 
     def arm(self, seconds: float) -> None:
         """Set the alarm to fire in this many seconds, replacing any earlier alarm."""

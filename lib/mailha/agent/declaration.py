@@ -12,15 +12,13 @@ module. Actions find its value in call.parameters.
 * OCF_RESKEY_CRM_meta_NAME for each meta-attribute. CRM_meta_interval is set only for a recurring
   monitor. A probe has no interval (some callers pass 0).
 * OCF_CHECK_LEVEL if the operation has that attribute.
-
-mailha sets MAILHA_BEGUN when an agent re-executes itself; see :mod:`mailha.agent.loading`.
 """
 
 from __future__ import annotations
 
 from typing import Any, Callable, Iterable, Mapping, NamedTuple
 
-from mailha.agent import budget, loading
+from mailha.agent import budget
 from mailha.agent.output import Output
 from mailha.agent.values import Invalid, Type
 from mailha.common import errors
@@ -137,7 +135,7 @@ class Call:
     """
 
     def __init__(self, agent: Agent, action: str, environment: Mapping[str, str],
-                 monotonic: Callable[[], float]) -> None:
+                 monotonic: Callable[[], float], spent: float = 0.0) -> None:
         self.agent = agent
         self.action = action
         self.resource = environment.get("OCF_RESOURCE_INSTANCE", "")
@@ -149,12 +147,9 @@ class Call:
         self.is_recurring = action == "monitor" and _parse_number(self.meta("interval")) > 0
         self.is_probe = action == "monitor" and not self.is_recurring
         declared = agent.action(action, self.check_level)
-        self.timeout = _parse_number(self.meta("timeout")) / 1000 or float(
+        timeout = _parse_number(self.meta("timeout")) / 1000 or float(
             declared.timeout if declared else BUILTIN_TIMEOUTS.get(action, 20))
-        if loading.START_VARIABLE in environment:
-            # The agent has re-executed itself, but Pacemaker counts from the first execution.
-            self.timeout = budget.remaining(self.timeout, environment[loading.START_VARIABLE],
-                                            monotonic())
+        self.timeout = budget.remaining(timeout, spent)
         self._deadline = monotonic() + self.timeout - budget.reserve(self.timeout)
         self.log = Output(agent.name, environment)
         self.problems: list[str] = []

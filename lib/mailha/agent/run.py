@@ -13,7 +13,7 @@ import sys
 import time
 from typing import Iterator, Mapping, NoReturn, Sequence
 
-from mailha.agent import budget, internal_error, metadata, output
+from mailha.agent import budget, internal_error, loading, metadata, output
 from mailha.agent.budget import ActionAlarm
 from mailha.agent.declaration import METADATA, VALIDATE, Agent, Call
 from mailha.agent.output import Output
@@ -28,15 +28,18 @@ NODE_CHECK_LEVEL = 10
 def main(agent: Agent) -> NoReturn:
     """Run the requested action and exit with its OCF exit code."""
     output.open_standard_files()
+    spent = time.monotonic() - loading.start_time()
     # os._exit is enough, because the interpreter has nothing left to clean up.
-    os._exit(perform(agent, sys.argv, os.environ))
+    os._exit(perform(agent, sys.argv, os.environ, spent))
 
 
-def perform(agent: Agent, argv: Sequence[str], environment: Mapping[str, str]) -> int:
+def perform(agent: Agent, argv: Sequence[str], environment: Mapping[str, str],
+            spent: float = 0.0) -> int:
     """Run the requested action, print the reason if it fails, and return the exit code.
 
     argv: the program and its arguments. The first argument is the action; others are ignored.
     environment: contains OCF_RESKEY_*.
+    spent: the seconds that the agent took to load. Pacemaker's timeout includes them.
     """
     action = argv[1] if len(argv) > 1 else ""
     call: Call | None = None
@@ -46,17 +49,10 @@ def perform(agent: Agent, argv: Sequence[str], environment: Mapping[str, str]) -
             return errors.SUCCESS
         if action != VALIDATE and agent.action(action) is None:
             raise _unknown_action(agent, action)
-        call = Call(agent, action, environment, time.monotonic)
+        call = Call(agent, action, environment, time.monotonic, spent)
         alarm = ActionAlarm(functools.partial(_timeout_error, action, call.timeout))
-        try:
-            alarm.arm(call.timeout - budget.reserve(call.timeout) / 2)
-            _dispatch(call)
-        finally:
-            alarm.disarm()
-            if alarm.failure is not None:
-                # Override the handler's result, because the alarm may have interrupted the check
-                # that the result depends on.
-                raise alarm.failure
+        alarm.limit(functools.partial(_dispatch, call),
+                    call.timeout - budget.reserve(call.timeout) / 2)
         return errors.SUCCESS
     # This is the only place that catches every exception. An uncaught one would produce a traceback
     # and, during a stop, get the node fenced without a reason in the log.
@@ -101,7 +97,7 @@ def _unknown_action(agent: Agent, action: str) -> errors.UnknownAction:
 def _timeout_error(action: str, seconds: float, location: str) -> errors.ActionTimedOut:
     """Return the error for an action that has used up its timeout."""
     return errors.ActionTimedOut(
-        f"{action} timed out (limit {seconds:g} s) at {location}",
+        f"{action} timed out (limit {round(seconds, 2):g} s) at {location}",
         remedy="raise the operation's timeout if this node is just slow; otherwise, report a bug "
                "in the agent")
 

@@ -20,6 +20,7 @@ import contextlib
 import signal
 from typing import Iterator
 
+from mailha.agent.budget import ActionAlarm
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.state_file import StateFile
 from mailha.agent.values import Name
@@ -112,13 +113,15 @@ def monitor(call: Call, machine: Machine) -> None:
     """Raise errors.NotRunning unless start has written the state file since the node booted.
 
     A recurring monitor also raises errors.Degraded for a problem with fencing or the disks. It
-    reports no problems while Pacemaker is not answering.
+    reports no problems while Pacemaker is not answering, or if the check runs out of time.
     """
     if not StateFile(machine, DIRECTORY, call.resource).is_set():
         raise errors.NotRunning("the guard has not been started since this node booted")
     if call.in_cluster and call.is_recurring:
+        # This replaces the action's alarm, which would fail the monitor and so restart the group.
+        alarm = ActionAlarm(lambda location: errors.ActionTimedOut(f"timed out at {location}"))
         try:
-            _check_fencing(call, machine)
+            alarm.limit(lambda: _check_fencing(call, machine), call.time_left())
         except errors.Failed as error:
             call.log.debug(f"fencing was not checked: {error}")
 
