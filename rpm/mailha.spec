@@ -135,7 +135,7 @@ fi
 %{_mandir}/man8/pacemaker-why.8*
 
 %changelog
-* Mon Dec 28 2026 mailha maintainers <maintainers@mailha.invalid> - 1.1.0-1
+* Wed Dec 30 2026 mailha maintainers <maintainers@mailha.invalid> - 1.1.0-1
 - See CHANGELOG.md.
 
 * Sat Dec 26 2026 mailha maintainers <maintainers@mailha.invalid> - 1.0.0-1
