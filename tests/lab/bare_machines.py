@@ -104,8 +104,25 @@ def install_again(lab, node):
     """Replace a powered-off machine with a freshly installed one."""
     lab.renew(node)
     lab.plug_in(node)
+    wait_for_end_of_fencing(lab, node)
     lab.poweron(node)
     _start_ssh(lab, node)
+
+
+def wait_for_end_of_fencing(lab, node):
+    """Wait until the peer of a lost node no longer tries to fence it.
+
+    An attempt resets whichever machine is behind the BMC as soon as that answers. It continues
+    even after the administrator has confirmed that the node is off.
+    """
+    peer = next(name for name in lab.plan.nodes if name != node)
+
+    def has_ended():
+        status = lab.execute(peer, ["crm_mon", "-1", "--output-as=xml"], timeout=60).stdout
+        agents = lab.execute(peer, ["pgrep", "fence_ipmi"], timeout=60, check=False).stdout
+        return 'unclean="true"' not in status and not agents
+
+    wait_for(f"the end of the fencing of {node}", has_ended)
 
 
 def booted(lab, node):

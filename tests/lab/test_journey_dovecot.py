@@ -11,7 +11,8 @@ import pytest
 
 import runbooks
 from alert_relay import AlertRelay
-from bare_machines import ADDRESS, answer, drill, install_again, prompts, set_up_unattended
+from bare_machines import (ADDRESS, answer, drill, install_again, prompts, set_up_unattended,
+                           wait_for_end_of_fencing)
 from failing_starts import advised, failing_start
 from journeys import back_up, healthy, messages_to, succeed, switch_over
 from mailserver.outages import down
@@ -273,7 +274,7 @@ def test_takeover_after_pulled_plug_needs_typed_name(lab, node, traffic):
         and not active(lab)
     assert task(lab, survivor, "takeover", "--yes", answer=f"{node}\n").returncode == 0
     traffic.flows("after the takeover")
-    wait_for("the end of all fencing", lambda: not succeeds(lab, survivor, "pgrep fence_ipmi"))
+    wait_for_end_of_fencing(lab, node)
     lab.plug_in(node)
     lab.poweron(node)
 

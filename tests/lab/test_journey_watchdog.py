@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from bare_machines import ADDRESS, set_up_unattended
+from bare_machines import ADDRESS, set_up_unattended, wait_for_end_of_fencing
 from journeys import healthy, messages_to, succeed
 from ledger import book
 from mailserver.sites import PASSWORD
@@ -196,6 +196,7 @@ def test_witness_votes_for_the_active_node_in_a_split(lab, traffic):
     traffic.flows("during the split")
     lab.reconnect(node, standby)
     lab.bmc_on(standby)
+    wait_for_end_of_fencing(lab, standby)
     wait_for_both(lab)
     wait_for_votes(lab)
     assert active(lab) == node and not mounted(lab, begin)

@@ -3,13 +3,16 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
-from bare_machines import ADDRESS, install_again, set_up_unattended
+from bare_machines import ADDRESS, install_again, set_up_unattended, wait_for_end_of_fencing
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
+from journeys import healthy
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
-from mirrored import Traffic, active, replace, task
+from mirrored import Traffic, active, other, replace, task
 from waiting import wait_for
 from whole_sites import sh, site, succeeds, words
 
@@ -58,3 +61,21 @@ def test_interrupted_replace_keeps_node_out_and_resumes(lab, traffic):
     assert task(lab, "alice", "switchover", "--yes").returncode == 0 and active(lab) == "alice"
     traffic.flows("on the new machine")
     assert sh(lab, "bob", "ls /etc/postfix/mailha-nodes.cidr")
+
+
+@pytest.mark.parametrize("takeover", [False, True])
+def test_new_machine_is_not_reset_for_the_old_one(lab, takeover):
+    """The manual's two ways to end the fencing of a standby that died with its BMC."""
+    node = healthy(lab)
+    dead, main_pid = other(lab, node), "systemctl show --property=MainPID dovecot"
+    before = sh(lab, node, main_pid)
+    lab.pull_plug(dead)
+    wait_for("the loss", lambda: succeeds(lab, node, "crm_mon -1 | grep -c UNCLEAN"))
+    if takeover:
+        assert task(lab, node, "takeover", "--yes", answer=f"{dead}\n").returncode == 0
+        wait_for_end_of_fencing(lab, dead)
+    begin = time.time()
+    install_again(lab, dead)
+    assert replace(lab, node, dead, "--dry-run").returncode == 0
+    assert [entry.what for entry in lab.chassis_log(dead, begin) if entry.who == "power"] == ["on"]
+    assert replace(lab, node, dead).returncode == 0 and sh(lab, node, main_pid) == before

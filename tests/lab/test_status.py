@@ -12,7 +12,7 @@ import json
 import pytest
 
 from alert_relay import AlertRelay
-from bare_machines import set_up_unattended
+from bare_machines import set_up_unattended, wait_for_end_of_fencing
 from mailserver.outages import DISK, OUTAGES, SETTINGS, down
 from mailserver.sites import FIRM, FOR_FIRM, PASSWORD
 from waiting import wait_for
@@ -222,6 +222,7 @@ def test_survivor_reports_failed_fencing_then_failover(lab, relay):
     wait_for("the second alert", lambda: run_timer(lab) and len(relay.messages) > 1)
     assert "resolved: mail is down" in relay.subjects()[1] and "alice is off" in relay.subjects()[1]
     assert "after a failure on alice" in report(lab, node="bob")["last_failover"]["text"]
+    wait_for_end_of_fencing(lab, "alice")
     lab.plug_in("alice")
     lab.poweron("alice")
     wait_for_pair(lab)

@@ -9,7 +9,8 @@ from __future__ import annotations
 import pytest
 
 import dovecot_site
-from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
+from bare_machines import (ADDRESS, booted, let_in, machines, set_up_unattended,
+                           wait_for_end_of_fencing)
 from failing_starts import advised, failing_start
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
@@ -150,7 +151,7 @@ def test_node_that_boots_alone_takes_over(lab, traffic, has_bmc):
     result = task(lab, node, "takeover", "--yes", answer="" if has_bmc else f"{dead}\n")
     assert result.returncode == 0 and ("cannot be fenced. If" in result.stdout) != has_bmc
     traffic.flows("after the takeover")
-    wait_for("the end of all fencing", lambda: not succeeds(lab, node, "pgrep fence_ipmi"))
+    wait_for_end_of_fencing(lab, dead)
     lab.plug_in(dead)
     lab.poweron(dead)
     wait_for_pair(lab)
