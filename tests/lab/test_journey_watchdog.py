@@ -22,7 +22,7 @@ from twonode.chassislog import POWER
 from twonode.provider import TOKEN
 from waiting import wait_for
 from watchdog_setup import (ANNA, HANDED_OVER, WITH_WITNESS, WITNESS, change, follow, has_sbd,
-                            mounted, plug_in, prepare_witness,
+                            mounted, prepare_witness,
                             require_one_mount_at_a_time, resets, shop, wait_for_both,
                             wait_for_votes, write_answers)
 from whole_sites import check, sh, succeeds, words
@@ -70,6 +70,15 @@ def restarted(lab, since):
             if (entry.who, entry.what) == (POWER, "off")]
 
 
+def rejoin_without_boot_delay(lab, node):
+    """Let a booting node join at once. Its fencing must have been reported."""
+    unit = "mailha-boot-delay"
+    wait_for("the boot delay", lambda: succeeds(
+        lab, node, f"systemctl is-active {unit} | grep -c ^activ"))
+    sh(lab, node, f"systemctl stop {unit}; systemctl reset-failed {unit}")
+    wait_for_both(lab)
+
+
 def test_setup_creates_a_pair_without_watchdogs(lab, provider):
     sh(lab, "alice", TEST_MAILBOX_AND_JOB)
     provider.errors = [429]
@@ -111,7 +120,9 @@ def test_mail_fails_over_once_after_pulled_plug_with_a_slow_provider(lab, traffi
     fault = time.time()
     wait_for("the request", lambda: provider.requests, timeout=LONG_TIMEOUT)
     # The node returns while the provider works, so that a second failover would be possible.
-    plug_in(lab, node)
+    lab.plug_in(node)
+    lab.poweron(node)
+    rejoin_without_boot_delay(lab, node)
     print(f"{node}: {traffic.pause_since(fault):.0f} s without mail")
     provider.delay = 0
     wait_for_votes(lab)
@@ -179,6 +190,8 @@ def test_frozen_node_is_reset_by_its_watchdog(lab, traffic):
     begin, node = time.time(), active(lab)
     lab.bmc_off(node)
     lab.freeze(node)
+    # The fencing has to wait for this monitor, while the node already boots.
+    sh(lab, other(lab, node), f"systemd-run --collect stonith_admin --query fence_{node}")
     traffic.pause_since(time.time())
     lab.bmc_on(node)
     assert resets(lab, begin) == [node] and mounted(lab, begin) == [other(lab, node)]

@@ -139,7 +139,8 @@ def test_mail_starts_automatically_after_blackout(pair, bmcs, machines):
     with pair.fault(bmcs=bmcs):
         run_steps(pair, [*BLACKOUT, *(lab("poweron", machine) for machine in machines)])
         pair.wait_for_new_mount()
-        assert not pair.deaths() and pair.outage() < 120
+        # The level of the BMCs adds 30 s to the boot delay.
+        assert not pair.deaths() and pair.outage() < (150 if bmcs else 120)
 
 
 def fence_standby_and_switch_over(pair):

@@ -42,6 +42,23 @@ def test_boot_delay_includes_the_wait_for_the_watchdog(is_enabled, disks, timeou
     assert machine.clock.slept == pytest.approx(16.6 + more)
 
 
+@pytest.mark.parametrize("has_sbd, devices, more", [
+    (True, ["bmc", "watchdog"], 50), (True, ["bmc", "pdu", "watchdog"], 80),
+    (True, ["watchdog"], 20), (False, ["bmc", "pdu"], 0)])
+def test_node_does_not_rejoin_while_a_dead_bmc_delays_its_fencing(has_sbd, devices, more):
+    machine = node()
+    machine.files.put("/etc/default/sbd", watchdog.SbdSettings().to_text().encode())
+    if has_sbd:
+        machine.files.put(watchdog.LINK, b"")
+    levels = "".join(f'<fencing-level target-pattern=".*" index="{index}" devices="{device}"/>'
+                     for index, device in enumerate(devices, 1))
+    machine.files.put(boot.STORED_CIB, configuration(
+        options=properties(stonith_watchdog_timeout="20s"),
+        more=f"<fencing-topology>{levels}</fencing-topology>"))
+    assert call(machine, "boot-delay").code == 0
+    assert machine.clock.slept == pytest.approx(16.6 + more)
+
+
 @pytest.mark.parametrize("delay, is_reported", [(False, True), (True, False), (None, False)])
 def test_check_reports_a_node_without_the_delay(delay, is_reported):
     findings = reboot.find_problems(situation(alice=facts("alice", boot_delay=delay)))

@@ -15,7 +15,8 @@ DESCRIPTION = f"""\
 After a boot, wait until the other node has had time to report the fencing of this node. If a node
 rejoins sooner, Pacemaker stops on that node. The delay is the sum of Corosync's token and consensus
 timeouts plus {boot.FENCING_REPORT_TIME:.0f} s (17 s with the defaults), counted from the start of
-systemd. With sbd, stonith-watchdog-timeout or the sbd disk's msgwait timeout is added. If the delay
+systemd. With sbd, stonith-watchdog-timeout or the sbd disk's msgwait timeout is added, and
+{boot.FAILED_LEVEL_TIME:.0f} s for each fencing level before the last. If the delay
 has already passed, the command returns immediately. {boot.UNIT} runs this command."""
 
 

@@ -10,7 +10,7 @@ starts it.
 
 from __future__ import annotations
 
-from mailha.cluster import cib, quorum, watchdog
+from mailha.cluster import cib, devices, quorum, watchdog
 from mailha.common import errors
 from mailha.node.machine import Machine
 
@@ -22,6 +22,13 @@ TOKEN, TOKEN_COEFFICIENT, CONSENSUS_FACTOR = 3000, 650, 1.2
 
 FENCING_REPORT_TIME = 10.0
 """Time allowed for the fence agent to exit and for Pacemaker to report the result, in seconds."""
+
+FAILED_LEVEL_TIME = 30.0
+"""Time allowed for a fencing level to fail, in seconds.
+
+A BMC that does not respond takes 8 s. But the fencing first waits for a running monitor of that
+device, which tries twice.
+"""
 
 STORED_CIB = "/var/lib/pacemaker/cib/cib.xml"
 
@@ -59,8 +66,24 @@ def watchdog_time(machine: Machine) -> float:
         return watchdog.MESSAGE_WAIT if sbd.disks else watchdog.FENCING_TIMEOUT
 
 
+def earlier_levels_time(machine: Machine) -> float:
+    """Return how many seconds the other node may spend on the levels before the watchdog.
+
+    Without sbd this is 0, because the node is reset only by the level that succeeds.
+    """
+    if not machine.files.exists(watchdog.LINK):
+        return 0.0
+    try:
+        stored = cib.parse(machine.files.read(STORED_CIB, cib.MAX_SIZE))
+    except (OSError, errors.MailhaError):
+        return 0.0
+    counts = [len(devices.levels(stored, node)[:-1]) for node in stored.members()]
+    return FAILED_LEVEL_TIME * max(counts, default=0)
+
+
 def remaining_delay(machine: Machine, corosync: str) -> float:
     """Return how many more seconds Corosync must wait. The delay begins when systemd starts."""
-    delay = detection_time(corosync) + FENCING_REPORT_TIME + watchdog_time(machine)
+    delay = detection_time(corosync) + FENCING_REPORT_TIME
+    delay += earlier_levels_time(machine) + watchdog_time(machine)
     init = machine.processes.read(1)
     return max(0.0, delay - (machine.processes.age(init) if init else 0.0))
