@@ -186,15 +186,25 @@ def test_token_is_only_in_a_file_for_root(lab):
         assert not sh(lab, node, f"grep -rls {TOKEN} /var/log /var/lib/mailha/setup || :")
 
 
+def postpone_recurring_monitor(lab, node, device):
+    """Start a new interval of 120 s for the monitor of a fencing device that runs on a node."""
+    now = sh(lab, node, "date +%s")
+    sh(lab, node, f"crm_resource --refresh --resource {device} --node {node}")
+    result = f'//lrm_rsc_op[@id="{device}_monitor_120000"][@op-status=0][@last-rc-change>={now}]'
+    wait_for("the first monitor", lambda: succeeds(lab, node, f"cibadmin -Q --xpath '{result}'"))
+
+
 def test_frozen_node_is_reset_by_its_watchdog(lab, traffic):
     begin, node = time.time(), active(lab)
+    standby, device = other(lab, node), f"fence_{node}"
+    postpone_recurring_monitor(lab, standby, device)
     lab.bmc_off(node)
     lab.freeze(node)
-    # The fencing has to wait for this monitor, while the node already boots.
-    sh(lab, other(lab, node), f"systemd-run --collect stonith_admin --query fence_{node}")
+    # This monitor stands in for the recurring one. The fencing waits for it while the node boots.
+    sh(lab, standby, f"systemd-run --collect stonith_admin --query {device}")
     traffic.pause_since(time.time())
     lab.bmc_on(node)
-    assert resets(lab, begin) == [node] and mounted(lab, begin) == [other(lab, node)]
+    assert resets(lab, begin) == [node] and mounted(lab, begin) == [standby]
     wait_for_both(lab)
     wait_for_votes(lab)
 
