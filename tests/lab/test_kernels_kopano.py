@@ -74,6 +74,7 @@ def cluster(image):
         disable_throttling(lab)
         cluster.load("alice")
         wait_for_both_copies(lab)
+        wait_for("Kopano", lambda: cluster.state().only_place(kopano.KOPANO), timeout=LONG_TIMEOUT)
         cluster.guard()
         yield cluster
 
