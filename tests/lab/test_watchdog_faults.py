@@ -21,6 +21,13 @@ DETECTION, FENCING = 3.6, 20
 MAX_PAUSE = 10.0
 """Seconds without an accepted message that are tolerated on a busy machine."""
 
+DEAD_BMC_AFTER_BOOT = 30 + 4 * 9
+"""Seconds that a dead BMC adds: its level in the boot delay, and four requests without an answer.
+
+One is the fencing, two are the start of its device, and one is the guard's first monitor. On a busy
+node, Pacemaker runs one action at a time, so the mail waits for all four.
+"""
+
 
 @pytest.fixture(scope="module")
 def pair(image):
@@ -139,8 +146,8 @@ def test_mail_starts_automatically_after_blackout(pair, bmcs, machines):
     with pair.fault(bmcs=bmcs):
         run_steps(pair, [*BLACKOUT, *(lab("poweron", machine) for machine in machines)])
         pair.wait_for_new_mount()
-        # The level of the BMCs adds 30 s to the boot delay.
-        assert not pair.deaths() and pair.outage() < (150 if bmcs else 120)
+        assert not pair.deaths()
+        assert pair.outage() < 120 + (DEAD_BMC_AFTER_BOOT if bmcs else 0)
 
 
 def fence_standby_and_switch_over(pair):
