@@ -22,6 +22,7 @@ from mailha.sync import link, peers, protocol, replica, reporting
 from mailha.sync.generation import SyncState
 from mailha.sync.manifest import Manifest
 from mailha.sync.peers import Peer
+from mailha.sync.settings import SyncSettings
 
 pytestmark = pytest.mark.anywhere
 
@@ -181,6 +182,20 @@ def test_monitor_reports_a_full_peer_until_it_has_space(
     assert verdicts and all("there is no space left" in reason for _, reason in verdicts)
     monkeypatch.setattr(link.PeerLink, "send", real_send)
     assert nodes.query("push", timeout=60)["equal"]
+
+
+def test_refused_file_is_no_longer_reported_once_it_is_excluded(nodes: Nodes) -> None:
+    nodes.alice.write("/etc/own", "alice")
+    os.makedirs(nodes.bob.path("/etc"), exist_ok=True)
+    os.mkfifo(nodes.bob.path("/etc/own"))
+    nodes.start()
+    assert not nodes.query("push", timeout=60)["equal"]
+    assert "bob cannot install /etc/own" in nodes.verdict()[1]
+    SyncSettings(RESOURCE, "alice", 1, include=("/etc/",), exclude=("/etc/own",)).write(
+        nodes.alice.machine)
+    nodes.query("reload")
+    assert nodes.query("push", timeout=60)["equal"]
+    assert nodes.verdict() == (0, "")
 
 
 def test_nothing_is_sent_to_release_0_1_0(nodes: Nodes, monkeypatch: pytest.MonkeyPatch,

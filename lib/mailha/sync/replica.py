@@ -247,8 +247,7 @@ class Replica(threading.Thread):
         skipped = {*answer["skipped"],
                    *(path for path, (code, _) in problems.items() if code == WITHHELD)}
         self._source.agree(self.node, request, {*problems, *answer["wanted"], *skipped}, skipped)
-        self.problems = {**{path: problem for path, problem in self.problems.items()
-                            if not request.covers(path)}, **problems}
+        self.problems = {**self._undecided_problems(request), **problems}
         if EVERYTHING in request.whole:
             self.conflicts, self.set_aside = answer["conflicts"], answer["unsent"]
             self.waiting = answer["waiting"]
@@ -261,6 +260,16 @@ class Replica(threading.Thread):
             self._in_flight = {}
             self.acknowledged = time.monotonic()
             self._set_state(BEHIND if self.problems or self.differing else IN_STEP)
+
+    def _undecided_problems(self, request: SyncRequest) -> dict[str, tuple[str, str]]:
+        """Return the earlier problems that the reply to a request says nothing about."""
+        undecided = {}
+        for path, problem in self.problems.items():
+            # No request covers a path that was excluded later, so its problem would never end.
+            is_excluded = EVERYTHING in request.whole and request.selection.why_not(path)
+            if not is_excluded and not request.covers(path):
+                undecided[path] = problem
+        return undecided
 
     def _run_hooks(self) -> None:
         """Ask the peer to run its pending hooks. A hook that fails stays pending."""
