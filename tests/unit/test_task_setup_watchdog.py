@@ -14,6 +14,7 @@ from mailha.site import model
 from mailha.steps import corosync, runner
 from mailha.steps.watchdog import DEVICE, MODULES, StopPacemaker, remove, settings
 from mailha.steps.watchdog_config import WatchdogConfig
+from mailha.tasks import roles
 from mailha.tasks.setup import watchdog
 
 WITNESS = WatchdogConfig("witness", witness.ADDRESS, witness.AUTHORITY, softdog=["bob"])
@@ -91,3 +92,12 @@ def test_standby_keeps_its_vote_until_the_watchdog_is_removed(pair):
         assert not alice.exists(LINK)
         remove(alice)
         assert not witness.has_vote(pair.alice) and settings(alice) is None
+
+
+def test_refusal_says_only_once_that_nothing_was_changed(pair, monkeypatch):
+    monkeypatch.setattr(roles, "objection", lambda *_: errors.Failed("bob is not ready"))
+    pair.bob.write(DEVICE, "")
+    pair.alice.write("/root/answers", f"watchdog: witness\nwitness: {witness.ADDRESS}\n", 0o600)
+    result = pair.run("setup --answers /root/answers --dry-run")
+    assert result.code == 1 and "bob is not ready" in result.err
+    assert result.err.count("nothing was changed") == 1

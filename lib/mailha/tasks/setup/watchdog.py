@@ -88,7 +88,8 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
             )
         if all(read_config(node).kind == NONE for node in pair.nodes):
             view = roles.read_view(machine)
-            roles.require_ready(machine, view, roles.default_target(view), ())
+            if error := roles.objection(machine, view, roles.default_target(view), ()):
+                raise error
 
 
 def validate_disk(site: Site, nodes: Sequence[Node], device: str) -> str:
