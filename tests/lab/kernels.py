@@ -37,6 +37,10 @@ NICE = -8
 """The priority of a machine and of its session on the host. It is ten times slower than a node, so
 with an equal share of the cores, its monitors would time out while other tests run."""
 
+CORE_FILE = "/etc/lab-core"
+"""Names the core of the host that runs a machine. Its kernel and its processes take turns at each
+page fault and system call. On one core, they need not wake each other across cores."""
+
 INIT = rf"""#!/bin/sh
 set -eu
 me=$(hostname)
@@ -65,8 +69,8 @@ done
 export HOME=/dev/shm TMPDIR=/dev/shm
 # This kernel's /dev/watchdog resets nothing, and by default its softdog cannot be disarmed.
 # The flag t turns discards off. On a busy host, those of mkfs take so long that DRBD disconnects.
-nice -n {NICE} chroot {KERNEL} linux.uml seccomp=on umid=$me mem=1100M root=/dev/ubda rw \
-    init=/usr/sbin/lab-init \
+nice -n {NICE} taskset --cpu-list $(cat {CORE_FILE}) chroot {KERNEL} \
+    linux.uml seccomp=on umid=$me mem=1100M root=/dev/ubda rw init=/usr/sbin/lab-init \
     initcall_blacklist=harddog_miscdev_init softdog.nowayout=0 \
     ubdat=/dev/san-$me ubdbt=/dev/san-$me-mail "$@" con=null con0=null,fd:1 &
 machine=$!
@@ -139,7 +143,10 @@ class Kernels(Lab):
                  for number, network in enumerate(NETWORKS)] + card_commands(self.plan, node)
         key = subprocess.run(["ssh-keygen", "-y", "-f", disk / idracaccess.KEY.lstrip("/")],
                              check=True, stdout=subprocess.PIPE, text=True).stdout
+        cores = sorted(os.sched_getaffinity(0))
+        core = cores[(os.getpid() + self.plan.number(node)) % len(cores)]
         for path, text, mode in (
+                (CORE_FILE.lstrip("/"), f"{core}\n", 0o644),
                 ("usr/sbin/kernel", INIT, 0o755), ("usr/sbin/lab-init", MACHINE_INIT, 0o755),
                 ("etc/cards", "\n".join(cards) + "\n", 0o644),
                 ("etc/systemd/system/cards.service", NETWORK, 0o644),
