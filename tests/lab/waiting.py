@@ -11,7 +11,7 @@ Result = TypeVar("Result")
 PATIENCE = 240.0
 """The default timeout in seconds. It is generous, because the machine may be busy."""
 
-COSTLY = 3.0
+COSTLY = 6.0
 """The most seconds of one call that count as its cost. A slower call is waiting, not computing."""
 
 
