@@ -41,7 +41,7 @@ WAITING = {
     "tools": (["tests/lab"], "tools"),
     "contract": (["tests/contract"], f"not (extended or {_ONLY_ON_REQUEST})"),
     "anywhere": (["tests/contract"], "anywhere"),
-    "matrix": (["tests/lab", "tests/contract"], "matrix or releases or slow"),
+    "matrix": (["tests/lab", "tests/contract"], "(matrix or releases or slow) and not kernels"),
     "all": (["tests/lab", "tests/contract"], f"not (journey or {_ONLY_ON_REQUEST})"),
 }
 """The parts that mostly wait, with their folders and marks (see setup.cfg).
@@ -269,7 +269,12 @@ def waiting(part: str, suite: str) -> List[Job]:
             kind = next((start for start in ONE_LABORATORY if name.startswith(start)), file)
             together.setdefault(kind, []).append(file)
     groups = sorted(together.values(), key=lambda group: sum(map(size, group)), reverse=True)
-    return [Job(["-m", marks, *group], {"LAB_SUITE": suite}) for group in groups]
+    jobs = []
+    for group in groups:
+        # A stage needs the stages before it, so a journey runs whole.
+        selection = "journey" if Path(group[0]).name.startswith(JOURNEY) else marks
+        jobs.append(Job(["-m", selection, *group], {"LAB_SUITE": suite}))
+    return jobs
 
 
 def journey_names() -> List[str]:
@@ -278,10 +283,13 @@ def journey_names() -> List[str]:
     return [*LONG_JOURNEYS, *sorted(names - set(LONG_JOURNEYS))]
 
 
-def journey(name: str) -> Job:
-    """Return the job of a journey. It ends at a failed stage, on which the later ones build."""
+def journey(name: str, stages: str = "journey") -> Job:
+    """Return the job of a journey. It ends at a failed stage, on which the later ones build.
+
+    stages: the marks that select them.
+    """
     suite = os.environ.get("LAB_SUITE", JOURNEY_RELEASES.get(name, USUAL))
-    return Job(["--exitfirst", f"tests/lab/{JOURNEY}{name}.py"], {"LAB_SUITE": suite},
+    return Job(["--exitfirst", "-m", stages, f"tests/lab/{JOURNEY}{name}.py"], {"LAB_SUITE": suite},
                slots=2 if name in EMULATED_JOURNEYS else 1)
 
 
@@ -314,7 +322,8 @@ def run_parts(parts: Sequence[str], journeys: Sequence[str], directory: str, run
         at_a_time = min(at_a_time, JOBS_PER_CORE_WITH_JOURNEYS * cores)
         run.say(f"starting the journeys {', '.join(journeys)}. Each takes many minutes, and prints "
                 "its stages when it has ended")
-    run.all([*map(journey, journeys), *longest_first(jobs)], at_a_time)
+    stages = "not slow" if "all" in parts else "journey"
+    run.all([*(journey(name, stages) for name in journeys), *longest_first(jobs)], at_a_time)
 
 
 def save_records(run: Run) -> None:

@@ -60,6 +60,7 @@ def test_switchover_returns_to_the_fenced_node(lab, traffic):
     switch_over(lab, traffic, healthy(lab))
 
 
+@pytest.mark.slow
 def test_switchover_away_from_the_fenced_node_is_not_called_a_failover(lab, traffic):
     def last_failover():
         sh(lab, healthy(lab), "systemctl start mailha-watch")

@@ -169,6 +169,7 @@ def test_dry_run_and_answer_no_change_nothing(lab, node):
     assert task(lab, node, "switchover", node, "--yes").returncode == 0 and active(lab) == node
 
 
+@pytest.mark.slow
 def test_mail_returns_after_a_start_that_bars_all_nodes(lab, node, traffic):
     """IPaddr2 exits with 6 if its interface was renamed. The next stage shows the remedy works."""
     standby = other(lab, node)
@@ -327,6 +328,7 @@ def test_new_machine_takes_over_and_old_keys_are_refused(lab, node, traffic):
     assert sh(lab, "bob", "curl -s localhost:8080") == "open today" and subjects(lab, BERT)
 
 
+@pytest.mark.slow
 def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     for name in lab.plan.nodes:
         sh(lab, name, f"{INSTALL} xfsprogs")
@@ -368,6 +370,7 @@ def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node)
     require_finished(lab)
 
 
+@pytest.mark.slow
 def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node):
     started = starts(lab)
     publish(lab, "ssl-cert", script=postinst("doveadm reload"))

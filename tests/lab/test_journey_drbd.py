@@ -64,6 +64,7 @@ def test_standby_takes_over_after_a_power_cut(lab, node, traffic):
     traffic.cut_power(lab, node)
 
 
+@pytest.mark.slow
 def test_undo_leaves_one_machine_that_boots_alone_without_drbd(lab, node, traffic):
     retired = other(lab, node)
     traffic.flows("before the undo")

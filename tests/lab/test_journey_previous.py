@@ -234,6 +234,7 @@ def test_address_change_resumes_and_applies_everywhere(lab):
     assert check(lab, "bob").returncode == 0
 
 
+@pytest.mark.slow
 def test_manual_address_change_is_reported_and_completed(lab):
     sh(lab, "alice", f"crm_resource -r dovecot_ip -p ip -v {ADDRESS}; crm_resource --wait")
     Dns.address = ADDRESS
@@ -262,6 +263,7 @@ def test_ipv6_address_is_added_without_restart(lab):
        "postconf -c /etc/postfix-out -e inet_protocols=all")
 
 
+@pytest.mark.slow
 def test_ipv6_address_on_wrong_node_is_reported_and_fixed(lab):
     sh(lab, "alice", "cibadmin --delete-all --force --xpath "
        "'//constraints/*[contains(@id, \"dovecot_ip6\")]'; "

@@ -258,6 +258,7 @@ def test_regular_switchover_needs_a_test_mailbox(lab):
     for node in lab.plan.nodes:
         sh(lab, node, f"umask 077; printf 'test-mailbox: {PROBE}\\ntest-password: {PASSWORD}\\n' "
                       ">>/etc/mailha/watch.conf")
+    healthy(lab)
 
 
 def run_regular_switchover(lab, node):
@@ -269,6 +270,7 @@ def run_regular_switchover(lab, node):
     return task(lab, node, "schedule")
 
 
+@pytest.mark.slow
 def test_regular_switchover_returns_from_a_node_where_no_mail_flows(lab, traffic):
     node = healthy(lab)
     standby = other(lab, node)

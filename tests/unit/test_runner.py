@@ -70,7 +70,8 @@ def test_interrupted_test_runs_its_teardown(tmp_path: Path) -> None:
     script = ("import runner, sys\nrunner.waiting = lambda *options: [runner.Job(sys.argv[1:])]\n"
               "sys.exit(runner.main(['anywhere']))")
     with subprocess.Popen([sys.executable, "-c", script, str(tmp_path / "test_one.py")],
-                          stdout=subprocess.PIPE, encoding="utf-8") as running:
+                          cwd=runner.CHECKOUT / "tests", stdout=subprocess.PIPE,
+                          encoding="utf-8") as running:
         deadline = time.monotonic() + 60
         while not (tmp_path / "up").exists():
             assert time.monotonic() < deadline
@@ -125,6 +126,8 @@ def test_each_file_runs_once_and_shared_labs_are_grouped(all_files) -> None:
 
 STAGES = """
 from pathlib import Path
+import pytest
+pytestmark = pytest.mark.journey
 def test_setup(): pass
 def test_switchover():
     with Path(__file__).with_name("attempts").open("a") as attempts:
@@ -145,6 +148,27 @@ def test_journey_ends_at_the_failed_stage_and_does_not_repeat_it(
     assert re.search(r"(?m)^FAILED \S*test_stages::test_switchover", output)
     assert re.search(r"Slowest tests:\n(.* s  \S*test_stages::test_\w+\n){2}\n", output)
     assert output.endswith("\n1 passed, 1 failed\n")
+
+
+def test_only_all_leaves_out_the_slow_stages_of_a_journey(tmp_path, monkeypatch):
+    folder = tmp_path / "tests/lab"
+    folder.mkdir(parents=True)
+    (tmp_path / "tests/contract").mkdir()
+    shutil.copy(runner.CHECKOUT / "setup.cfg", tmp_path)
+    (folder / "test_journey_some.py").write_text(
+        "import pytest\npytestmark = pytest.mark.journey\ndef test_setup(): pass\n"
+        "@pytest.mark.slow\ndef test_variant(): pass\n")
+    monkeypatch.setattr(runner, "CHECKOUT", tmp_path)
+    monkeypatch.setattr(runner.image, "ensure", lambda *arguments: None)
+    monkeypatch.setattr(runner.image, "SUITES", [runner.USUAL])
+
+    def stages(parts, journeys):
+        run = runner.Run()
+        runner.run_parts(parts, journeys, str(tmp_path), run)
+        return [name.rpartition("::")[2] for name in run.passed]
+
+    assert stages(["all"], ["some"]) == ["test_setup"]
+    assert stages([], ["some"]) == stages(["matrix"], []) == ["test_setup", "test_variant"]
 
 
 def test_emulated_machines_take_the_place_of_two_jobs(monkeypatch):
