@@ -91,12 +91,18 @@ class Door:
         """Run a command in the machine, and return its exit code and output as text.
 
         timeout: seconds; then it is killed and subprocess.TimeoutExpired raised.
-        check: raise CommandFailed for a code other than 0.
+        check: raise CommandFailed for a code other than 0, which includes NOT_ENTERED.
         """
         data = input.encode() if isinstance(input, str) else input
-        with self.popen(argv, environment=environment, stdout=subprocess.PIPE,
-                        stderr=subprocess.PIPE,
-                        stdin=subprocess.DEVNULL if data is None else subprocess.PIPE) as child:
+        try:
+            child = self.popen(argv, environment=environment, stdout=subprocess.PIPE,
+                               stderr=subprocess.PIPE,
+                               stdin=subprocess.DEVNULL if data is None else subprocess.PIPE)
+        except CommandFailed as error:
+            if check:
+                raise
+            return subprocess.CompletedProcess(list(argv), error.returncode, "", error.stderr)
+        with child:
             try:
                 output, errors = child.communicate(data, timeout=timeout)
             except BaseException:

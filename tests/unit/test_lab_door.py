@@ -16,3 +16,10 @@ def test_command_fails_if_the_machine_went_down() -> None:
         with pytest.raises(CommandFailed, match="has just gone down") as caught:
             door.run(["true"], timeout=60)
     assert caught.value.returncode == NOT_ENTERED
+
+
+def test_unchecked_command_returns_an_exit_code_if_the_machine_went_down() -> None:
+    with Door({}, os.open("/dev/full", os.O_WRONLY)) as door:
+        result = door.run(["true"], timeout=60, check=False)
+    assert (result.returncode, result.stdout) == (NOT_ENTERED, "")
+    assert "has just gone down" in result.stderr
