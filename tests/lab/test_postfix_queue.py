@@ -23,7 +23,7 @@ PREPARE = """
 cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf
 printf '%s\\n' compatibility_level=2 myhostname=mail.town.example inet_protocols=ipv4 alias_maps= \\
     'relayhost=[127.0.0.1]:9' maillog_file=/var/log/mail.log >/etc/postfix/main.cf
-install -m 666 /dev/null /var/log/mail.log; postfix post-install create-missing
+install -m 600 /dev/null /var/log/mail.log; postfix post-install create-missing
 mkdir -p /srv/mail; mount -t tmpfs mail /srv/mail
 # As systemd has it.
 mount --make-rshared /
@@ -96,13 +96,31 @@ def test_postfix_starts_with_another_uid_after_a_message_was_deferred(node):
     node.sh("postfix start; echo x | sendmail first@elsewhere.example")
     node.wait_for_deferred(1)
     node.stop()
-    node.sh("postsuper -r ALL; echo x | sendmail second@elsewhere.example")
+    node.sh("postsuper -r ALL || :; echo x | sendmail second@elsewhere.example")
     node.unmount()
     node.change_ids(444)
     node.mount()
     node.sh("postfix start; echo x | sendmail third@elsewhere.example")
     node.wait_for_deferred(3)
     assert node.sh("grep -c 'pickup.* uid=0 ' /var/log/mail.log") == "3", "root is still the sender"
+
+
+def test_postfix_with_a_log_file_starts_with_the_standbys_local_message(node):
+    node.sh("echo x | sendmail first@elsewhere.example")
+    node.mount()
+    node.sh("postfix start")
+    node.wait_for_deferred(1)
+
+
+@pytest.mark.extended
+def test_postfix_with_a_log_file_starts_after_a_crash_left_temporary_files(node):
+    node.mount()
+    node.sh("echo x | sendmail first@elsewhere.example")
+    node.sh(f"cd {LOCAL}; touch incoming/512345.123 maildrop/98765.4321")
+    node.unmount()
+    node.mount()
+    node.sh("postfix start")
+    node.wait_for_deferred(1)
 
 
 @pytest.mark.extended

@@ -23,6 +23,7 @@ export SYSTEMCTL_SKIP_SYSV=1
 systemctl disable --now mailha-postfix
 rm -r /etc/mailha/postfix
 postconf -PX smtp/unix/smtp_bind_address relay/unix/smtp_bind_address
+postconf maillog_file=/var/log/postfix.log
 systemctl enable --now postfix
 ssh-keygen -A; systemctl enable --now ssh
 """

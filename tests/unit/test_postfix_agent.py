@@ -84,7 +84,7 @@ def queues(tmp_path):
     (tmp_path / "own/hold/5A3F1").write_bytes(MESSAGE)
     (tmp_path / "own/hold/5A3F1").chmod(0o700)
     machine = FakeMachine()
-    for command in ("postsuper", "mount"):
+    for command in ("postsuper", "postconf", "mount"):
         machine.children.answer([command])
     return machine, tmp_path / "own", tmp_path / "shared"
 
@@ -103,6 +103,15 @@ def test_postfix_starts_without_an_existing_log_file(queues):
                             b"'/var/log/mail.log': cannot create file exclusively")
     queue.mount(machine, str(shared), str(local), 10)
     assert (shared / "hold/5A3F1").exists()
+
+
+def test_only_empty_temporary_files_are_removed(queues):
+    machine, local, shared = queues
+    (shared / "incoming").mkdir(parents=True)
+    for name, content in ("512345.123", b""), ("512346.123", MESSAGE), ("5A3F2", b""):
+        (shared / "incoming" / name).write_bytes(content)
+    queue.mount(machine, str(shared), str(local), 10)
+    assert sorted(os.listdir(shared / "incoming")) == ["512346.123", "5A3F2"]
 
 
 def test_queue_on_a_separate_local_disk_is_refused(queues):

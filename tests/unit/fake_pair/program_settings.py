@@ -96,6 +96,7 @@ def origin(machine, command):
 
 @script(postfix.TO_MAILDROP)
 @script(postfix.RESTORE_QUEUE)
+@program("postsuper", "maildrop", "hold")
 def move_empty_queue(machine, command):
     return ""
 

@@ -21,7 +21,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable
-from mailha.products.postfix import ownership
+from mailha.products.postfix import integrity, ownership
 from mailha.products.postfix.ownership import MAILDROP
 from mailha.services.contents import REHEARSAL
 
@@ -55,6 +55,7 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     """
     if mounts.is_mountpoint(machine, local):
         if _test_with_timeout(machine, lambda: _is_same(local, shared), timeout):
+            integrity.rename_copied_messages(machine, timeout)
             return
         raise errors.Failed(
             f"{local} is a separate disk, but the queue must move with the mail",
@@ -65,7 +66,7 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     is_rehearsal = machine.files.exists(REHEARSAL)
     if not is_rehearsal:
         # The id of a deferred message is valid only in its queue, so requeue the messages.
-        # Accept status 1: postsuper exits with it if maillog_file does not exist yet.
+        # Accept status 1: postsuper exits with it if it cannot open maillog_file.
         machine.children.run(["postsuper", "-r", "ALL", "incoming", "active", "deferred"],
                              timeout=timeout, accept=(0, 1))
     visible_paths = _paths_to_keep_visible(machine, local, timeout)
@@ -73,6 +74,7 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     def prepare_shared() -> bytes:
         os.makedirs(shared, 0o755, exist_ok=True)
         ownership.adopt(shared, os.stat(f"{local}/{ACTIVE}").st_uid)
+        integrity.remove_temporary_files(shared)
         held = os.listdir(f"{local}/{HELD}") if os.path.isdir(f"{local}/{HELD}") else []
         for part in _subdirectories(local):
             _copy_directory(local, shared, part)
@@ -91,6 +93,7 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
         for options in ["--bind", "--make-slave", f"{local}/{part}"], ["--make-shared"]:
             machine.children.run(["mount", *options, f"{shared}/{part}"], timeout=timeout)
     machine.children.run(["mount", "--rbind", shared, local], timeout=timeout)
+    integrity.rename_copied_messages(machine, timeout)
 
 
 def _paths_to_keep_visible(machine: Machine, local: str, timeout: float) -> list[str]:

@@ -34,7 +34,7 @@ MOVED = "moved"
 """The prefix of the queue files from the standby. No queue id starts with it."""
 
 TO_MAILDROP = f"""\
-[ ! -e /etc/postfix/main.cf ] || postsuper -r ALL incoming active deferred
+[ ! -e /etc/postfix/main.cf ] || postsuper -r ALL incoming active deferred || :
 cd {DEFAULT_QUEUE}/maildrop 2>/dev/null || exit 0
 for file in *; do
 case $file in '*'|{MOVED}*) continue ;; esac
@@ -178,6 +178,8 @@ class AddPostfix(Step):
             with contextlib.suppress(CommandFailed):
                 node.run(["systemctl", "disable", "--now", STANDBY], timeout=units.STOP_TIMEOUT)
                 node.run(["mailha", "guards", "off", PRODUCT.resource], timeout=units.STOP_TIMEOUT)
+                # Messages have been copied: see mailha.products.postfix.integrity.
+                node.attempt(["postsuper", "maildrop", "hold"], timeout=units.STOP_TIMEOUT)
                 for name in units.enabled(node, PRODUCT.units):
                     node.run(["systemctl", "start", name], timeout=units.STOP_TIMEOUT)
 

@@ -89,6 +89,8 @@ directory() {    # SOURCE DIRECTORY [PATH BELOW IT THAT STAYS ON THIS MACHINE]..
 queue() {    # the same for Postfix; mail that was submitted before the mount is moved, too
     [ "$1" -ef "$2" ] || find "$2/maildrop" -type f -perm -u+x -exec mv -n -t "$1/maildrop" {} +
     directory "$@"
+    # Rename the moved messages now. With maillog_file, Postfix may fail to start if it has to.
+    postsuper maildrop || :
 }
 """
 

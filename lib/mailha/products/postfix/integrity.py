@@ -1,0 +1,39 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Prepare a queue for the integrity check of `postfix start`, which runs postsuper.
+
+While Postfix is stopped, the postsuper of Debian 11 and 12 cannot open a maillog_file that belongs
+to root. It then fails whenever it has something to report, and Postfix does not start.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+
+from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
+from mailha.products.postfix.ownership import MAILDROP
+
+TEMPORARY_NAME = re.compile(r"\d+\.\d+")
+"""The name of a new queue file. It gets its queue id before anything is written to it."""
+
+
+def remove_temporary_files(queue: str) -> None:
+    """Remove the empty files that a crash has left. postsuper would report them at each start.
+
+    No program may be using the queue.
+    """
+    for part in "incoming", MAILDROP:
+        with contextlib.suppress(OSError):
+            for name in filter(TEMPORARY_NAME.fullmatch, os.listdir(f"{queue}/{part}")):
+                if not os.lstat(f"{queue}/{part}/{name}").st_size:
+                    os.unlink(f"{queue}/{part}/{name}")
+
+
+def rename_copied_messages(machine: Machine, timeout: float) -> None:
+    """Let postsuper match the queue ids to the inodes. It fails only afterwards, in its report."""
+    with contextlib.suppress(ChildFailed):
+        # A large queue takes long, so do not read it twice without need.
+        if machine.children.run(["postconf", "-h", "maillog_file"], timeout=timeout).stdout.strip():
+            machine.children.run(["postsuper"], timeout=timeout)
