@@ -115,6 +115,7 @@ postconf -e compatibility_level=3.6 myhostname=mail.club.example mynetworks_styl
     virtual_mailbox_domains=club.example 'virtual_transport=lmtp:[{dovecot}]:2003' \\
     'relayhost=[198.51.100.1]' minimal_backoff_time=5s maximal_backoff_time=10s queue_run_delay=5s
 postconf -F '*/*/chroot=n'
+chmod a+w /dev/stdout   # for postsuper; see docs/docker.md
 exec postfix start-fg
 END
 cd ..
