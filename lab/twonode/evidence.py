@@ -18,8 +18,11 @@ WHAT_NODES_SAY = {
     "journal": ["journalctl", "--no-pager", "-o", "short-precise"],
     "processes": ["ps", "axfwww", "-o", "pid,stat,etimes,args"],
     "task.log": ["cat", "/run/mailha/task/log", "/run/mailha/task/record.json"],
-    "containers.log": ["sh", "-c", "systemctl is-active docker && "
-                       "docker ps --all --quiet | xargs -n 1 docker logs --tail 200"],
+    "containers.log": [
+        "sh",
+        "-c",
+        "systemctl is-active docker && docker ps --all --quiet | xargs -n 1 docker logs --tail 200",
+    ],
 }
 
 
