@@ -97,6 +97,7 @@ def test_postfix_starts_with_another_uid_after_a_message_was_deferred(node):
     node.wait_for_deferred(1)
     node.stop()
     node.sh("postsuper -r ALL || :; echo x | sendmail second@elsewhere.example")
+    assert node.sh(f"ls {LOCAL}/maildrop | wc -l") == "2", "the first message was requeued"
     node.unmount()
     node.change_ids(444)
     node.mount()
