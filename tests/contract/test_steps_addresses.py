@@ -105,3 +105,17 @@ def test_single_server_adds_an_address_only_if_the_other_machine_lacks_it(machin
             alice.node.script(add, address, INTERFACE)
         bob.sh(f"ip address delete {address} dev {INTERFACE}")
         alice.node.script(add, address, INTERFACE)
+
+
+def test_release_of_the_first_address_keeps_the_machines_own_address_and_route(machines):
+    alice = machines.alice
+    alice.sh(f"""
+        echo 0 | tee /proc/sys/net/ipv4/conf/*/promote_secondaries
+        ip address flush dev {INTERFACE}
+        ip address add {NEW}/24 dev {INTERFACE}
+        ip address add {alice.address}/24 dev {INTERFACE}
+        ip route replace default via {machines.bob.address}
+    """)
+    alice.node.script(f"{kept.SCRIPT_TEXT}keep {NEW}/24 {INTERFACE}", "stop")
+    assert kept.present(alice.node) == [alice.address]
+    assert f"src {alice.address} " in alice.node.run(["ip", "route", "get", "203.0.113.1"])
