@@ -8,6 +8,7 @@ power cut kills the process, and all data in its memory are lost.
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shlex
 import shutil
@@ -220,20 +221,26 @@ def _kernel():
     if os.environ.get("LAB_KERNEL"):
         return Path(os.environ["LAB_KERNEL"])
     cached = image.CACHE / "-".join(["kernel", RELEASE, *PACKAGES])
-    if not cached.is_dir():
-        with tempfile.TemporaryDirectory(prefix=".kernel-", dir=image.CACHE) as directory:
-            bare, extracted = Path(directory) / "bare", Path(directory) / "made"
-            # Nothing is installed in this root, so apt also fetches the libraries.
-            (bare / "var/lib/dpkg").mkdir(parents=True)
-            (bare / "var/lib/dpkg/status").touch()
-            print("fetching the kernel", file=sys.stderr)
-            layer.fetch(RELEASE, PACKAGES, bare, Path(directory) / "apt",
-                        bare / "fetched", ("",))
-            for package in (bare / "fetched").glob("*.deb"):
-                subprocess.run(["dpkg-deb", "--extract", package, extracted], check=True)
-            for name in ("lib", "lib64"):
-                (extracted / name).symlink_to(f"usr/{name}")
-            # Disable fsync, because the machine's data need not survive a crash of the host.
-            (extracted / "etc/ld.so.preload").write_text("libeatmydata.so\n")
-            extracted.rename(cached)
+    with open(image.CACHE / ".kernel.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not cached.is_dir():
+            _fetch_kernel(cached)
     return cached
+
+
+def _fetch_kernel(target):
+    """Extract the packages under a temporary name, and rename that directory to `target`."""
+    with tempfile.TemporaryDirectory(prefix=".kernel-", dir=image.CACHE) as directory:
+        bare, extracted = Path(directory) / "bare", Path(directory) / "made"
+        # Nothing is installed in this root, so apt also fetches the libraries.
+        (bare / "var/lib/dpkg").mkdir(parents=True)
+        (bare / "var/lib/dpkg/status").touch()
+        print("fetching the kernel", file=sys.stderr)
+        layer.fetch(RELEASE, PACKAGES, bare, Path(directory) / "apt", bare / "fetched", ("",))
+        for package in (bare / "fetched").glob("*.deb"):
+            subprocess.run(["dpkg-deb", "--extract", package, extracted], check=True)
+        for name in ("lib", "lib64"):
+            (extracted / name).symlink_to(f"usr/{name}")
+        # Disable fsync, because the machine's data need not survive a crash of the host.
+        (extracted / "etc/ld.so.preload").write_text("libeatmydata.so\n")
+        extracted.rename(target)
