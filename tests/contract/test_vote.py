@@ -19,6 +19,7 @@ def test_vote_of_a_busy_node_does_not_wait_behind_the_mail(sandbox):
 
 @pytest.mark.parametrize("directory, code", [("/proc/", 0), ("/etc", 1)])
 def test_vote_needs_no_right_to_raise_its_priority(sandbox, directory, code):
-    result = sandbox.run(["setpriv", "--bounding-set=-sys_nice", "mailha-vote", directory],
-                         timeout=60)
+    result = sandbox.run(
+        ["setpriv", "--bounding-set=-sys_nice", "mailha-vote", directory], timeout=60
+    )
     assert (result.returncode, result.stderr) == (code, "")
