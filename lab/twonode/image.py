@@ -113,8 +113,7 @@ def ensure(suite: str = "bookworm", progress: Callable[[str], None] = lambda lin
     target = place(suite)
     if target.is_dir():
         return target
-    CACHE.mkdir(parents=True, exist_ok=True)
-    with _only_builder(suite) as lock:
+    with cache_lock(suite) as lock:
         if not target.is_dir():
             for abandoned in CACHE.glob(f".building-{suite}-*"):
                 shutil.rmtree(abandoned)
@@ -129,9 +128,10 @@ def ensure(suite: str = "bookworm", progress: Callable[[str], None] = lambda lin
 
 
 @contextmanager
-def _only_builder(suite: str) -> Iterator[int]:
-    """Hold the lock that lets one process at a time build the image of `suite`."""
-    with open(CACHE / f".{suite}.lock", "w") as lock:
+def cache_lock(name: str) -> Iterator[int]:
+    """Let one process at a time change a part of the cache. Yield the descriptor of the lock."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with open(CACHE / f".{name}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield lock.fileno()
 

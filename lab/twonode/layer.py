@@ -7,16 +7,14 @@ directory, a layer. A sandbox or a node mounts the layer over the image.
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
 import shutil
 import subprocess
 import tempfile
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Iterator, List, Mapping, Optional, Sequence, Tuple
+from typing import Callable, List, Mapping, Optional, Sequence, Tuple
 
 from twonode import aptsources, image
 from twonode.plan import DATA
@@ -80,20 +78,12 @@ def ensure(suite: str, recipe: Recipe, progress: Callable[[str], None]) -> Path:
     target = place(suite, recipe)
     if target.is_dir():
         return target
-    with _only_builder():
+    with image.cache_lock("layer"):
         if not target.is_dir():
             _remove_old(suite, recipe)
             progress(f"adding to the lab's image, once: {' '.join(recipe.packages)}")
             _build(suite, recipe, base, target, progress)
     return target
-
-
-@contextmanager
-def _only_builder() -> Iterator[None]:
-    """Let one process at a time build a layer."""
-    with open(image.CACHE / ".layer.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
 
 
 def _remove_old(suite: str, recipe: Recipe) -> None:

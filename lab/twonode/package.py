@@ -12,7 +12,6 @@ the installed files. Unused results are removed after some hours.
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import io
 import os
@@ -99,7 +98,7 @@ def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, c
     """
     tools = layer.ensure(suite, TOOLS, progress)
     cached = image.CACHE / f"package-{commit or digest()}-{tools.name}"
-    with _cache_lock():
+    with image.cache_lock("package"):
         if not cached.is_dir():
             _remove_unused()
             progress("building the package")
@@ -121,7 +120,8 @@ def install_as_layer(base: Path, layers: Sequence[Path], target: Path,
     deb = ensure(base.name.partition("-")[0], progress)
     base_digest = hashlib.sha256("\0".join(map(str, [base, *layers])).encode()).hexdigest()[:12]
     cached = deb.parent.with_name(f"{deb.parent.name}-over-{base_digest}")
-    with _cache_lock():
+    # The lock covers the copy too, because ensure() removes unused results.
+    with image.cache_lock("package"):
         if not cached.is_dir():
             progress("installing the package")
             _install(deb, base, layers, cached)
@@ -157,15 +157,6 @@ def _normalize(member: tarfile.TarInfo) -> tarfile.TarInfo:
     member.uname = member.gname = "root"
     member.mode = 0o755 if member.mode & 0o100 else 0o644
     return member
-
-
-@contextmanager
-def _cache_lock() -> Iterator[None]:
-    """Let one process at a time build, install or copy, so nothing is removed during a copy."""
-    image.CACHE.mkdir(parents=True, exist_ok=True)
-    with open(image.CACHE / ".package.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
 
 
 def _remove_unused() -> None:

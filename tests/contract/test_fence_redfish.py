@@ -7,7 +7,6 @@ emulator. fence() checks on each call that off never succeeds while the node has
 
 from __future__ import annotations
 
-import fcntl
 import os
 import signal
 import socket
@@ -225,9 +224,7 @@ def test_plain_http_fails_the_tls_handshake():
 def fetch_emulator():
     """Return a directory with OpenStack's emulator; fetch it from PyPI if it is not there."""
     directory = image.CACHE / EMULATOR
-    image.CACHE.mkdir(parents=True, exist_ok=True)
-    with open(image.CACHE / ".sushy.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with image.cache_lock("sushy"):
         if not directory.is_dir():
             new = directory.with_name(f".new-{EMULATOR}")
             subprocess.run([sys.executable, "-m", "pip", "--disable-pip-version-check", "install",

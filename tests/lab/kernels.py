@@ -8,7 +8,6 @@ power cut kills the process, and all data in its memory are lost.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shlex
 import shutil
@@ -221,8 +220,7 @@ def _kernel():
     if os.environ.get("LAB_KERNEL"):
         return Path(os.environ["LAB_KERNEL"])
     cached = image.CACHE / "-".join(["kernel", RELEASE, *PACKAGES])
-    with open(image.CACHE / ".kernel.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with image.cache_lock("kernel"):
         if not cached.is_dir():
             _fetch_kernel(cached)
     return cached
