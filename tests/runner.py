@@ -73,10 +73,18 @@ JOURNEY_RELEASES = {"dovecot": "trixie"}
 """The journeys that run on another release than the usual one, unless LAB_SUITE is set."""
 
 EMULATED_JOURNEYS = ("drbd",)
-"""Their machines run their own kernels, and need as much CPU time as two other journeys."""
+"""Their machines run their own kernels."""
 
-JOBS_PER_CORE_WITH_JOURNEYS = 2
-"""A journey keeps half a core busy. More jobs would only add the cost of their monitors."""
+CORE = 10
+"""The load that keeps one core busy."""
+
+ORDINARY_LOAD = 4
+
+JOURNEY_LOAD = 6
+"""The monitors of a pair use CPU time while it waits. So more journeys at a time take longer."""
+
+EMULATED_LOAD = CORE
+"""With less than a core for each pair of emulated machines, their monitors time out."""
 
 MOST_AT_A_TIME = 6
 """The nodes of all labs share the 128 inotify instances that Linux allows root."""
@@ -108,13 +116,13 @@ class Job(NamedTuple):
     """One pytest process.
 
     verbose: print a line for each test.
-    slots: the number of ordinary jobs whose place it takes.
+    load: how much CPU time it needs; see CORE.
     """
 
     arguments: Sequence[str]
     environment: Mapping[str, str] = {}
     verbose: bool = True
-    slots: int = 1
+    load: int = ORDINARY_LOAD
 
 
 class Result(NamedTuple):
@@ -142,22 +150,26 @@ class Run:
         """Print a line with the time since the beginning."""
         print(f"{time.monotonic() - self._started:7.1f} s  {text}", flush=True)
 
-    def all(self, jobs: Sequence[Job], at_a_time: int) -> None:
-        """Start the jobs in order. After an interrupt, each job removes its labs."""
-        free = threading.Semaphore(at_a_time)
+    def all(self, jobs: Sequence[Job], capacity: int) -> None:
+        """Start the jobs in order, each as soon as its load fits into the capacity.
+
+        After an interrupt, each job removes its labs.
+        """
+        free = threading.Semaphore(capacity)
         waiting = []
-        with ThreadPoolExecutor(at_a_time) as pool:
+        with ThreadPoolExecutor(MOST_AT_A_TIME) as pool:
             try:
                 for job in jobs:
-                    for _ in range(job.slots):
+                    for _ in range(job.load):
                         free.acquire()
                     waiting.append(pool.submit(self.job, job))
-                    waiting[-1].add_done_callback(lambda _, slots=job.slots: free.release(slots))
+                    waiting[-1].add_done_callback(lambda _, load=job.load: free.release(load))
                 for future in waiting:
                     future.result()
             except BaseException as error:
                 self.failed.append(f"the run itself: {error!r}")
                 self.is_interrupted = True
+                pool.shutdown(wait=False, cancel_futures=True)
                 for process in list(self._running):
                     process.send_signal(signal.SIGINT)
 
@@ -269,11 +281,12 @@ def waiting(part: str, suite: str) -> List[Job]:
             kind = next((start for start in ONE_LABORATORY if name.startswith(start)), file)
             together.setdefault(kind, []).append(file)
     groups = sorted(together.values(), key=lambda group: sum(map(size, group)), reverse=True)
+    load = EMULATED_LOAD if part == "kernels" else ORDINARY_LOAD
     jobs = []
     for group in groups:
         # A stage needs the stages before it, so a journey runs whole.
         selection = "journey" if Path(group[0]).name.startswith(JOURNEY) else marks
-        jobs.append(Job(["-m", selection, *group], {"LAB_SUITE": suite}))
+        jobs.append(Job(["-m", selection, *group], {"LAB_SUITE": suite}, load=load))
     return jobs
 
 
@@ -290,7 +303,7 @@ def journey(name: str, stages: str = "journey") -> Job:
     """
     suite = os.environ.get("LAB_SUITE", JOURNEY_RELEASES.get(name, USUAL))
     return Job(["--exitfirst", "-m", stages, f"tests/lab/{JOURNEY}{name}.py"], {"LAB_SUITE": suite},
-               slots=2 if name in EMULATED_JOURNEYS else 1)
+               load=EMULATED_LOAD if name in EMULATED_JOURNEYS else JOURNEY_LOAD)
 
 
 def longest_first(jobs: Sequence[Job]) -> List[Job]:
@@ -298,9 +311,9 @@ def longest_first(jobs: Sequence[Job]) -> List[Job]:
     return sorted(jobs, key=lambda job: Path(job.arguments[-1]).name not in LONGEST)
 
 
-def jobs_at_a_time(cores: int, mebibytes: int) -> int:
-    """Return the number of parallel jobs for these cores and this much free memory."""
-    return max(2, min(5 * cores // 2, MOST_AT_A_TIME, mebibytes // MEBIBYTES_EACH))
+def capacity(cores: int, mebibytes: int) -> int:
+    """Return the load that fits these cores and this much free memory. Any one job fits."""
+    return max(EMULATED_LOAD, min(cores * CORE, mebibytes // MEBIBYTES_EACH * ORDINARY_LOAD))
 
 
 def run_parts(parts: Sequence[str], journeys: Sequence[str], directory: str, run: Run) -> None:
@@ -308,22 +321,18 @@ def run_parts(parts: Sequence[str], journeys: Sequence[str], directory: str, run
     jobs = [job for part in parts if part not in WAITING for job in computing(part, directory)]
     for part in WAITING:
         for suite in (image.SUITES if part == "matrix" else [USUAL]) if part in parts else []:
-            if part != "anywhere":
+            # Journeys build their images themselves, two releases at a time.
+            if part != "anywhere" and not journeys:
                 image.ensure(suite, run.say)
             jobs += waiting(part, suite)
     with open("/proc/meminfo", encoding="ascii") as lines:
         free = next(int(line.split()[1]) >> 10 for line in lines if "MemAvailable" in line)
-    cores = len(os.sched_getaffinity(0))
-    at_a_time = jobs_at_a_time(cores, free)
-    if "kernels" in parts:
-        # With less than a core for each pair of emulated machines, their monitors time out.
-        at_a_time = min(at_a_time, cores)
     if journeys:
-        at_a_time = min(at_a_time, JOBS_PER_CORE_WITH_JOURNEYS * cores)
         run.say(f"starting the journeys {', '.join(journeys)}. Each takes many minutes, and prints "
                 "its stages when it has ended")
     stages = "not slow" if "all" in parts else "journey"
-    run.all([*(journey(name, stages) for name in journeys), *longest_first(jobs)], at_a_time)
+    run.all([*(journey(name, stages) for name in journeys), *longest_first(jobs)],
+            capacity(len(os.sched_getaffinity(0)), free))
 
 
 def save_records(run: Run) -> None:
@@ -360,7 +369,7 @@ def main(arguments: Sequence[str]) -> int:
         os.environ[book.VARIABLE] = str(ledger)
         run_parts(parts, journeys, directory, run)
         if "all" in parts and not run.is_interrupted:
-            run.all([Job(["tests/ledger"])], 1)
+            run.all([Job(["tests/ledger"])], ORDINARY_LOAD)
         if journeys or set(parts) - WITHOUT_ROOT:
             save_records(run)
     return 0 if run.conclude() else 1

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 from typing import Set
@@ -43,7 +44,7 @@ def test_only_a_successful_test_counts_as_passed(
     for name, text in files.items():
         (tmp_path / f"test_{name}.py").write_text(text)
     run = runner.Run()
-    run.all([runner.Job([str(tmp_path / f"test_{name}.py")]) for name in files], 4)
+    run.all([runner.Job([str(tmp_path / f"test_{name}.py")]) for name in files], 2 * runner.CORE)
     assert not run.conclude()
     output = capfd.readouterr().out
     assert output.splitlines()[-1] == "1 passed, 8 failed"
@@ -83,10 +84,10 @@ def test_interrupted_test_runs_its_teardown(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("cores, mebibytes, number", [
-    (2, 24000, 5), (1, 24000, 2), (16, 64000, 6), (2, 3100, 3), (2, 500, 2)])
+    (2, 24000, 5), (1, 24000, 2), (16, 6000, 6), (2, 3100, 3), (2, 500, 2)])
 def test_parallel_jobs_depend_on_cores_and_memory(
         cores: int, mebibytes: int, number: int) -> None:
-    assert runner.jobs_at_a_time(cores, mebibytes) == number
+    assert runner.capacity(cores, mebibytes) // runner.ORDINARY_LOAD == number
 
 
 def test_file_gets_no_job_only_if_its_tests_have_other_marks(tmp_path, monkeypatch):
@@ -171,18 +172,23 @@ def test_only_all_leaves_out_the_slow_stages_of_a_journey(tmp_path, monkeypatch)
     assert stages([], ["some"]) == stages(["matrix"], []) == ["test_setup", "test_variant"]
 
 
-def test_emulated_machines_take_the_place_of_two_jobs(monkeypatch):
+@pytest.mark.parametrize("names", [("drbd", "dovecot", "cyrus"),
+                                   ("dovecot", "previous", "watchdog", "cyrus")])
+def test_last_journey_waits_for_room_on_two_cores(monkeypatch, names):
     run, events = runner.Run(), []
+    *first, last = map(runner.journey, names)
+    together = threading.Barrier(len(first), timeout=60)
 
     def job(started):
         events.append(started)
-        subprocess.run([sys.executable, "-c", "pass"])
-        events.append("end")
+        if started != last:
+            together.wait()
+            subprocess.run([sys.executable, "-c", "pass"])
+            events.append("end")
 
     monkeypatch.setattr(run, "job", job)
-    drbd, cyrus = runner.journey("drbd"), runner.journey("cyrus")
-    run.all([drbd, cyrus], 2)
-    assert events == [drbd, "end", cyrus, "end"]
+    run.all([*first, last], runner.capacity(2, 24000))
+    assert not run.failed and events.index(last) > events.index("end")
 
 
 def test_help_names_every_journey() -> None:
