@@ -134,6 +134,7 @@ def test_certbot_runs_only_on_active_node(lab):
     assert renewed == ["bob"]
 
 
+@pytest.mark.slow
 def test_switchover_drill_fences_no_node(lab):
     healthy(lab)
     assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
@@ -182,6 +183,7 @@ def test_users_and_system_groups_follow_the_active_node(lab):
                  == expected)
 
 
+@pytest.mark.slow
 def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
     """The next stage finds the pair healthy, and switches over to the repaired node."""
     node = active(lab)
@@ -201,6 +203,7 @@ def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
     sh(lab, node, "crm_resource --wait")
 
 
+@pytest.mark.slow
 def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
     node = active(lab)
     standby = other(lab, node)
@@ -216,6 +219,7 @@ def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
     sh(lab, standby, findings_in_status(lab, node)["groups-differ"]["remedy"])
 
 
+@pytest.mark.slow
 def test_remedy_makes_cyrus_present_a_renewed_certificate(lab):
     def remedies():
         report = json.loads(task(lab, node, "status", "--probe", "--json").stdout)

@@ -116,6 +116,7 @@ def test_stopped_container_is_named_and_restarted_alone(lab, traffic):
     assert sh(lab, node, started) == before
 
 
+@pytest.mark.slow
 def test_all_containers_run_again_after_a_crash_of_docker(lab, traffic):
     pid = "docker inspect --format '{{.State.Pid}}' club-redis || echo 0"
     before = sh(lab, "bob", f"{pid}; pkill -KILL -x dockerd")
@@ -135,6 +136,7 @@ def test_switchover_ends_containers_that_outlive_docker(lab, traffic):
     traffic.flows("after the switchover")
 
 
+@pytest.mark.slow
 def test_backup_needs_stopped_containers(lab, traffic):
     program = ["--", "sh", "-c", '! pgrep -x redis-server && find "$@" -name dump.rdb', "-"]
     refused = task(lab, "alice", "backup", *program)

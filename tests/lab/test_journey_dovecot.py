@@ -75,6 +75,12 @@ def relay(lab, node, alert_relay):
     return alert_relay
 
 
+@pytest.fixture(scope="module")
+def repository(lab):
+    wait_for_pair(lab)
+    add_repository(lab)
+
+
 def run_timer(lab):
     for name in lab.plan.nodes:
         sh(lab, name, "systemctl start mailha-watch.service")
@@ -228,6 +234,7 @@ def test_backup_contains_mail_and_dumps(lab, node, traffic):
     traffic.flows("after the backup")
 
 
+@pytest.mark.slow
 def test_new_service_is_reported_and_added_without_restart(lab, node, traffic):
     standby = other(lab, node)
     sh(lab, node, f"{INSTALL} memcached; mkdir /var/lib/counter; "
@@ -355,9 +362,9 @@ def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     assert mebibytes(lab, standby) == before + 160
 
 
-def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node):
+@pytest.mark.slow
+def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node, repository):
     """The fencing of an earlier stage suspends the grace period; test_update counts the alerts."""
-    add_repository(lab)
     before, started = boots(lab), starts(lab)
     for name in ("pacemaker", "corosync", "postfix"):
         publish(lab, name)
@@ -371,7 +378,7 @@ def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node)
 
 
 @pytest.mark.slow
-def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node):
+def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node, repository):
     started = starts(lab)
     publish(lab, "ssl-cert", script=postinst("doveadm reload"))
     assert "so it runs again when" in succeed(lab, node, "update", "--yes")
@@ -379,7 +386,7 @@ def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node)
     assert packages(lab, "alice") == packages(lab, "bob")
 
 
-def test_approved_release_is_installed_with_switchover(lab, node):
+def test_approved_release_is_installed_with_switchover(lab, node, repository):
     standby = other(lab, node)
     # The agent gets the version from `dovecot --version`.
     lab.copy_in(node, "/usr/local/sbin/dovecot", b"""#!/bin/sh

@@ -180,6 +180,7 @@ def test_original_answers_change_nothing(lab):
     assert sh(lab, "alice", f"{MAIL}; {STATE}") == before
 
 
+@pytest.mark.slow
 def test_new_node_timeout_applies_without_restart(lab):
     before = sh(lab, "alice", f"{MAIL}; pidof corosync; corosync-cmapctl runtime.members.")
     assert "not a whole number of seconds from 1 to 20" in refused(lab, "node-timeout: 3000")
@@ -202,6 +203,7 @@ def test_stolen_pairing_key_gives_no_login(lab):
     assert sh(lab, "bob", "cat /root/.ssh/authorized_keys") == before
 
 
+@pytest.mark.slow
 def test_inapplicable_answer_is_an_error(lab):
     assert "the answer 'disk' cannot be applied" in refused(lab, "disk: drbd", f"address: {NEW}")
     assert "198.51.100.1 is already in use" in refused(lab, "address: 198.51.100.1")
@@ -275,6 +277,7 @@ def test_ipv6_address_on_wrong_node_is_reported_and_fixed(lab):
     assert check(lab, "alice").returncode == 0
 
 
+@pytest.mark.slow
 def test_wrong_bmc_value_changes_nothing_and_fences_no_node(lab):
     serve_bmc(lab, "alice", ALIAS_OF_ALICE)
     serve_bmc(lab, "bob", MOVED_BMC)
@@ -290,6 +293,7 @@ def test_wrong_bmc_value_changes_nothing_and_fences_no_node(lab):
                      for node in lab.plan.nodes]
 
 
+@pytest.mark.slow
 def test_bmcs_get_new_address_user_and_password(lab):
     for address in (lab.plan.bmc_address("alice"), MOVED_BMC):
         lab.client(*bmc.client_command(address, ["user", "set", "password", "2", "rotated"]),
@@ -316,6 +320,7 @@ def test_both_addresses_follow_a_switchover(lab):
     local_mail_arrives(lab, "alice", "bob", "switched")
 
 
+@pytest.mark.slow
 def test_undo_asks_first_and_needs_the_other_node(lab):
     assert "[open] alice: stop and disable the cluster" in call_setup(
         lab, "bob", "--undo", "--dry-run").stdout
@@ -327,6 +332,7 @@ def test_undo_asks_first_and_needs_the_other_node(lab):
     assert lab.online("bob") == {"alice", "bob"}
 
 
+@pytest.mark.slow
 def test_undo_leaves_one_server_that_survives_reboot(lab, traffic):
     sh(lab, "bob", "redis-cli set learnt late; postconf -e defer_transports=lmtp; postfix reload; "
        "printf 'Subject: queued\\n\\nx\\n' | sendmail bert@town.example")
@@ -358,6 +364,7 @@ def test_undo_leaves_one_server_that_survives_reboot(lab, traffic):
     local_mail_arrives(lab, "alice", "bob", "retired")
 
 
+@pytest.mark.slow
 def test_services_need_the_mail_disk_after_undo(lab):
     sh(lab, "bob", "systemctl stop mail-site; mv /dev/san-mail /dev/away; mkdir /dev/san-mail")
     assert not succeeds(lab, "bob", "findmnt /var/vmail")

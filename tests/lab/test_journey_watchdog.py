@@ -194,6 +194,7 @@ def postpone_recurring_monitor(lab, node, device):
     wait_for("the first monitor", lambda: succeeds(lab, node, f"cibadmin -Q --xpath '{result}'"))
 
 
+@pytest.mark.slow
 def test_frozen_node_is_reset_by_its_watchdog(lab, traffic):
     begin, node = time.time(), active(lab)
     standby, device = other(lab, node), f"fence_{node}"
@@ -225,6 +226,7 @@ def test_witness_votes_for_the_active_node_in_a_split(lab, traffic):
     assert active(lab) == node and not mounted(lab, begin)
 
 
+@pytest.mark.slow
 def test_watchdog_is_disabled_while_witness_is_down(lab, traffic):
     begin, node = time.time(), healthy(lab)
     lab.poweroff(WITNESS)
