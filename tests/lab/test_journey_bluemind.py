@@ -56,7 +56,6 @@ def test_drill_loses_no_message(lab, traffic):
     drill(lab, USERS[0].email, USERS[0].password)
 
 
-@pytest.mark.slow
 def test_switchover_returns_to_the_fenced_node(lab, traffic):
     switch_over(lab, traffic, healthy(lab))
 

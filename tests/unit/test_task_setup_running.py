@@ -11,7 +11,9 @@ from mailha.check.site import SiteFacts
 from mailha.pair.paths import BACKUP_SUFFIX, KEY
 from mailha.services import contents, guards
 from mailha.site import watch_settings
+from mailha.site.devices import BMC_PASSWORD
 from mailha.steps import corosync
+from mailha.steps.fencing_changes import NEW_PASSWORD_SUFFIX
 from mailha.sync.peers import AUTHORIZED_KEYS
 
 
@@ -45,6 +47,14 @@ def test_node_timeout_is_changed_on_both_nodes():
     for pair in set_up(lambda: serving_pair(recipient=""), "node-timeout: 7"):
         assert "token: 7000\n" in pair.alice.read(corosync.FILE)
         assert pair.bob.read(corosync.FILE) == pair.alice.read(corosync.FILE)
+        assert pair.cluster.active == "alice"
+
+
+def test_new_password_of_the_bmcs_is_stored_on_both_nodes():
+    for pair in set_up(lambda: serving_pair(recipient=""), "bmc-password: rotated"):
+        for machine in (pair.alice, pair.bob):
+            assert machine.read(BMC_PASSWORD).endswith(" rotated\n")
+            assert machine.read(BMC_PASSWORD + NEW_PASSWORD_SUFFIX) is None
         assert pair.cluster.active == "alice"
 
 
