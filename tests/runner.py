@@ -83,8 +83,8 @@ ORDINARY_LOAD = 4
 JOURNEY_LOAD = 6
 """The monitors of a pair use CPU time while it waits. So more journeys at a time take longer."""
 
-EMULATED_LOAD = CORE
-"""With less than a core for each pair of emulated machines, their monitors time out."""
+EMULATED_LOAD = 8
+"""The monitors of emulated machines time out if three such pairs share two cores."""
 
 MOST_AT_A_TIME = 6
 """The nodes of all labs share the 128 inotify instances that Linux allows root."""

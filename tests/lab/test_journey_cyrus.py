@@ -99,6 +99,7 @@ def test_failover_sends_alerts(remote_server):
     assert len(subjects) <= 5, subjects
 
 
+@pytest.mark.slow
 def test_failed_logins_send_an_alert(lab, remote_server):
     lab.execute("bob", ["systemctl", "mask", "--runtime", "--now", "saslauthd"], timeout=60)
     wait_for("the alert", lambda: "cyrus_imapd on bob is degraded" in str(remote_server.subjects()))

@@ -39,6 +39,7 @@ def test_setup_creates_a_mirrored_pair(lab):
     slow_down_operations(lab)
 
 
+@pytest.mark.slow
 def test_switchover_needs_the_second_copy(lab, node, traffic):
     standby = other(lab, node)
     sh(lab, standby, "drbdadm disconnect mail")

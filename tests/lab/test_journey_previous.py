@@ -153,6 +153,7 @@ def test_configuration_and_mail_move_to_the_other_release(lab, traffic, caller):
     switch_over(lab, traffic, caller)
 
 
+@pytest.mark.slow
 def test_standby_with_this_release_takes_over_after_a_power_cut(lab, traffic):
     traffic.cut_power(lab, "alice")
     wait_for_pair(lab)
@@ -215,6 +216,7 @@ def test_inapplicable_answer_is_an_error(lab):
     sh(lab, "alice", "systemctl stop bound")
 
 
+@pytest.mark.slow
 def test_address_change_resumes_and_applies_everywhere(lab):
     sh(lab, "alice", f"echo 'server = {ADDRESS}' >/etc/webmail.conf; "
        f"echo '{ADDRESS} imap.town.example' >>/etc/hosts; mailha sync push")

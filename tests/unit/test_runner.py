@@ -172,7 +172,8 @@ def test_only_all_leaves_out_the_slow_stages_of_a_journey(tmp_path, monkeypatch)
     assert stages([], ["some"]) == stages(["matrix"], []) == ["test_setup", "test_variant"]
 
 
-@pytest.mark.parametrize("names", [("drbd", "dovecot", "cyrus"),
+@pytest.mark.parametrize("names", [("drbd", "drbd", "cyrus"),
+                                   ("drbd", "dovecot", "previous", "cyrus"),
                                    ("dovecot", "previous", "watchdog", "cyrus")])
 def test_last_journey_waits_for_room_on_two_cores(monkeypatch, names):
     run, events = runner.Run(), []
