@@ -32,8 +32,9 @@ Root on this machine must be able to log in to the other machine over SSH.
 Otherwise setup prints a command to run on that machine. At a terminal it then
 waits; with --answers it exits. Only one setup runs at a time.
 
-The exit code is {task.HANDED_OVER} if a watchdog test resets this node, and the other node
-continues the change."""
+The exit code is 1 after an error, and when you must give the machine a new
+address before setup can continue. It is {task.HANDED_OVER} if a watchdog test resets this
+node, and the other node continues the change."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -44,9 +45,9 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="on the other machine: allow the machine that runs 'mailha setup' to "
                              "log in")
     parser.add_argument("--change", action="store_true",
-                        help="in a running pair: change the floating addresses, "
-                             "the address, user or password of the BMCs, the watchdog, or the "
-                             "node timeout")
+                        help="in a running pair: change the floating addresses (not one that a "
+                             "provider moves), the address, user or password of the BMCs, the "
+                             "watchdog, or the node timeout")
     parser.add_argument("--undo", action="store_true",
                         help="go back to one machine; after a finished setup, the active node "
                              "keeps the mail disk and the address")
