@@ -23,7 +23,7 @@ from twonode.plan import BMC_PASSWORD, BMC_USER
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.journey
+pytestmark = [pytest.mark.journey, pytest.mark.timeout(3600)]
 
 PREVIOUS_RELEASE = "75226eb2"
 
