@@ -6,6 +6,8 @@ Each test builds on the ones before it.
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 import kept_addresses
@@ -109,3 +111,14 @@ def test_new_setup_makes_a_pair_that_takes_one_more_address(lab):
     succeed(lab, "alice", "switchover", "--yes")
     assert holders(lab, UNUSED6) == holders(lab, ADDED) == {healthy(lab)} == {"alice"}
     assert_serves(lab, "alice", "paired")
+
+
+def test_address_is_removed_as_the_manual_says(lab):
+    master = sh(lab, "alice", "pgrep -x master")
+    refusal = words(set_up_unattended(lab, ANSWERS[-1]))
+    [resource] = re.findall(r"delete the resource (\S+)", refusal)
+    sh(lab, "alice", f"crm configure delete --force {resource}; crm_resource --wait")
+    assert set_up_unattended(lab, ANSWERS[-1]).returncode == 0
+    assert not holders(lab, ADDED) and healthy(lab) == "alice"
+    assert sh(lab, "alice", "pgrep -x master") == master
+    assert_serves(lab, "alice", "removed")
