@@ -5,7 +5,7 @@
 #     make install DESTDIR=/tmp/root    into a directory, for a package
 #     sudo make uninstall               removes the files of "install"
 #     sudo make install-cockpit         the page in Cockpit; uninstall-cockpit removes it
-#     make check                        types, style and unit tests
+#     make check                        types, style and the quick unit tests
 #     make format                       format the new and rewritten Python files
 #     make metadata                     records the public names, and updates their lists in docs/
 #
@@ -122,7 +122,7 @@ uninstall:
 	rm -f $(addprefix $(DESTDIR)$(MANDIR)/man8/,$(pages))
 
 check:
-	tests/run lint unit
+	tests/run check
 
 format:
 	/usr/bin/python3 tests/lint/formatting.py

@@ -20,6 +20,7 @@ PATH=$PATH:/usr/sbin:/sbin      # su omits these directories, and dpkg needs the
 
 LOCK_TIMEOUT=600        # seconds to wait for another package manager
 RETRY_INTERVAL=3        # seconds
+PROGRESS_INTERVAL=20    # seconds
 
 say() {
     printf '%s: %s\n' "$program" "$*" >&2
@@ -98,6 +99,8 @@ fetch_missing() {
     trap 'exit 130' INT
     trap 'exit 143' TERM
     forbid_starting
+    show_progress &
+    progress=$!
     say "fetching $*"
     # The package lists may be old or missing. In that case, update them and try once more.
     if ! apt_get install "$@"; then
@@ -110,6 +113,13 @@ fetch_missing() {
     fi
     clean_up_after_fetch
     trap - EXIT HUP INT TERM
+}
+
+# Runs in the background until it is killed, or this program has ended.
+show_progress() {
+    while sleep "$PROGRESS_INTERVAL" >/dev/null 2>&1 && [ -d /proc/$$ ]; do
+        say "apt-get is still working"
+    done
 }
 
 # apt_get COMMAND...: runs apt-get with the host's configuration, as soon as the lock is free. The
@@ -193,6 +203,8 @@ forbid_starting() {
 }
 
 clean_up_after_fetch() {
+    [ -z "${progress:-}" ] || kill "$progress" 2>/dev/null || :
+    progress=
     rm -f "$apt_log" "$apt_log.lists" "$POLICY.$$"
     [ -z "${our_policy:-}" ] || rm -f "$POLICY"
     our_policy=

@@ -43,6 +43,7 @@ idrac             the SSH side of a BMC: the shell of an iDRAC
 idracaccess       the SSH server and keys for that shell
 chassislog        the log of power commands and power states
 events            the supervisor's event loop
+cpulog            the log of the CPU time that the nodes have used
 watchdog          a /dev/watchdog whose timer runs in the supervisor
 power             the power of a node: on, off, reset
 bmcservers        the processes of the BMCs

@@ -65,6 +65,7 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
     rootfs.assemble(Path(plan.image), machine / "disk", machine / "work", root,
                     layers=[Path(layer) for layer in plan.layers], block_devices=disks)
     rootfs.mount_cgroups(root)
+    rootfs.hide_load(root)
     trigger = root / "proc/sysrq-trigger"
     if sysrq is not None and trigger.exists():
         # Pacemaker writes here when it panics. The real file would reset the host.

@@ -166,6 +166,11 @@ class Places:
         return self.runtime / "chassis.log"
 
     @property
+    def cpu_log(self) -> Path:
+        """The file in which the supervisor logs the CPU time of the nodes."""
+        return self.runtime / "cpu.log"
+
+    @property
     def data(self) -> Path:
         """The directory for disks and machines, on a real disk of the host."""
         return DATA / self.name

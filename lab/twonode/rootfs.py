@@ -78,6 +78,17 @@ def mount_cgroups(root: Path) -> None:
     linux.mount("cgroup2", root / "sys/fs/cgroup", "cgroup2")
 
 
+def hide_load(root: Path) -> None:
+    """Give the machine a /proc/loadavg that shows no load. A test can write another value to it.
+
+    The real file has the load of all machines on the host. Pacemaker would take that for its own,
+    and run only one action at a time.
+    """
+    load = root / "dev/loadavg"
+    load.write_text("0.00 0.00 0.00 1/1 1\n")
+    linux.bind(load, root / "proc/loadavg")
+
+
 def _mount_dev(dev: Path, block_devices: Mapping[str, int]) -> None:
     """Mount a /dev that has what every program expects, the machine's disks, and nothing else."""
     linux.mount("tmpfs", dev, "tmpfs", linux.MS_NOSUID, "mode=755")

@@ -22,7 +22,7 @@ import sys
 from pathlib import Path
 from typing import Any, Callable, Dict, List, Tuple
 
-from twonode import bmc, boot, cgroup, chassislog, enter, launcher, linux, network
+from twonode import bmc, boot, cgroup, chassislog, cpulog, enter, launcher, linux, network
 from twonode.bmcservers import Bmc
 from twonode.chassislog import ChassisLog
 from twonode.events import Events
@@ -268,6 +268,7 @@ def _supervise(plan: Plan, ready: int) -> None:
     except Exception as error:
         os.write(ready, f"{type(error).__name__}: {error}".encode())
         raise
+    cpulog.keep(supervisor.places.cpu_log, groups / supervisor.places.cgroup, events)
     os.write(ready, b"ready")
     os.close(ready)
     events.run()

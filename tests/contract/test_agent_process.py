@@ -9,8 +9,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.anywhere
-
 GUARD = Path(__file__).resolve().parents[2] / "agents/fencing-guard"
 
 LIMIT = 60.0

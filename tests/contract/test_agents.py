@@ -22,7 +22,7 @@ from twonode import image
 from twonode.loop import LoopDevice
 from twonode.sandbox import Sandbox
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 AGENTS = sorted(path.name for path in (Path(__file__).resolve().parents[2] / "agents").iterdir()
                 if path.is_file())
@@ -91,7 +91,7 @@ partition-default: /srv/cyrus/spool
 
 every_agent = pytest.mark.parametrize("agent", AGENTS)
 one_agent = pytest.mark.parametrize("agent", [
-    pytest.param(agent, marks=[] if agent == "kopano" else pytest.mark.matrix) for agent in AGENTS])
+    pytest.param(agent, marks=[] if agent == "kopano" else pytest.mark.release) for agent in AGENTS])
 
 
 @pytest.fixture(scope="module")
@@ -220,7 +220,7 @@ def test_crm_resource_accepts_valid_parameters(machine: Sandbox, agent: str) -> 
 
 @one_agent
 @pytest.mark.parametrize("value", [     # crm_resource drops one with a newline
-    "-x", pytest.param("two words'", marks=pytest.mark.matrix)])
+    "-x", pytest.param("two words'", marks=pytest.mark.release)])
 def test_crm_resource_reports_an_invalid_parameter(
         machine: Sandbox, agent: str, value: str) -> None:
     for name in VALUES[agent]:

@@ -22,7 +22,7 @@ from clusterplan import LIMIT
 from twonode import image
 from twonode.sandbox import Sandbox
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
 
@@ -81,17 +81,20 @@ LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
 """Examples with the same kinds of commands and faults as another one; they run in the matrix."""
 
 
+SLOW = [pytest.mark.release, pytest.mark.each_debian]
+"""The marks of a case that `tests/run all` leaves out, and that is no mere variant."""
+
+
 def variants(names, slow=()):
-    """Return examples as parameters of a test, with the marks that leave some to the matrix."""
-    return [pytest.param(name, marks=pytest.mark.matrix if name in LIKE_ANOTHER
-                         else pytest.mark.slow if name in slow else ())
+    """Return examples as parameters of a test, and leave some to `tests/run release`."""
+    return [pytest.param(name, marks=pytest.mark.release if name in LIKE_ANOTHER
+                         else SLOW if name in slow else ())
             for name in names]
 
 
 def fencing_variants(names):
-    """Like variants(), but the matrix runs them on every release: its fence agents differ."""
-    return [pytest.param(name, marks=pytest.mark.slow if name in LIKE_ANOTHER else ())
-            for name in names]
+    """Like variants(), but they run on each Debian, because its fence agents differ."""
+    return [pytest.param(name, marks=SLOW if name in LIKE_ANOTHER else ()) for name in names]
 
 
 # Harmless output for a valid configuration: progress, and notes that no cluster is running.
@@ -316,7 +319,7 @@ def test_unsuitable_storage_causes_a_failover(
 
 @pytest.mark.parametrize("example", variants(name for name in EVERY if name != "manual-changeover"))
 @pytest.mark.parametrize("faults", [
-    pytest.param([], id="one"), pytest.param(["--double"], id="two", marks=pytest.mark.matrix)])
+    pytest.param([], id="one"), pytest.param(["--double"], id="two", marks=pytest.mark.release)])
 def test_faults_cause_no_lasting_outage_and_no_double_start(
         machine: Sandbox, loaded: Examples, example: str, faults: List[str]) -> None:
     """The cluster may wait only if it cannot fence a lost node, with three more exceptions.
@@ -344,7 +347,7 @@ def test_faults_cause_no_lasting_outage_and_no_double_start(
 
 
 @pytest.mark.parametrize("example, nodes", [
-    ("cyrus-buddies", RING[:2]), pytest.param("ring", RING, marks=pytest.mark.matrix)])
+    ("cyrus-buddies", RING[:2]), pytest.param("ring", RING, marks=pytest.mark.release)])
 def test_buddy_takes_over_without_failback(
         machine: Sandbox, loaded: Examples, example: str, nodes: Tuple[str, ...]) -> None:
     first = clusterplan.plan(machine, loaded[example])

@@ -12,8 +12,6 @@ from xml.etree import ElementTree
 
 import pytest
 
-pytestmark = pytest.mark.anywhere
-
 CHECKOUT = Path(__file__).resolve().parents[2]
 VOTE = CHECKOUT / "bin/mailha-vote"
 PROGRAMS = sorted(path for folder in ("agents", "fence", "bin")

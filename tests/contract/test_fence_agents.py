@@ -13,7 +13,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
 

@@ -12,8 +12,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.anywhere
-
 CHECKOUT = Path(__file__).resolve().parents[2]
 
 LIMIT = 60.0

@@ -31,8 +31,6 @@ from mailha.sync.settings import SyncPlaces
 from mailha.tasks.setup.steps import vote
 from mailha.why.record import NodeRecord
 
-pytestmark = pytest.mark.anywhere
-
 TEXTS = {"line": r" 10:00 up 3 days\n", "no newline": "Welcome",
          "escapes and Latin-1": r"\033[1mGr\374\337e\033[0m\r\0 [",
          "JSON": r'{"ip": "192.0.2.1"}\n["a"]{"'}

@@ -107,7 +107,7 @@ def test_deb_has_expected_files_and_modes(machine: BareSandbox, deb: str) -> Non
                           "/usr/share/lintian/overrides/mailha"}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_lintian_reports_no_error_or_warning(machine: BareSandbox, deb: str) -> None:
     result = shell(machine, f"lintian --fail-on error,warning --display-info {deb} "
                             f"/usr/src/mailha_{VERSION}_*.changes", check=False)
@@ -115,7 +115,7 @@ def test_lintian_reports_no_error_or_warning(machine: BareSandbox, deb: str) -> 
     assert complaints == [] and result.returncode == 0
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_rpmlint_reports_no_error(machine, rpm):
     with machine_with_tools(RPMLINT) as linter:
         shutil.copytree(machine.path(os.path.dirname(rpm)), linter.path("/tmp/rpms"))
@@ -135,7 +135,7 @@ property stonith-enabled=false
 """
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_pacemaker_prove_works_without_mailha(machine: BareSandbox, deb: str,
                                               rpm: str) -> None:
     """The package is for any cluster, so it needs only Pacemaker's tools."""
@@ -159,7 +159,7 @@ def test_pacemaker_prove_works_without_mailha(machine: BareSandbox, deb: str,
         and "rsync" not in dependencies
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_cockpit_packages_have_page_and_no_web_server(machine: BareSandbox, deb: str,
                                                       rpm: str) -> None:
     """Debian's cockpit-ws enables its socket, and lets every user with a password log in."""
@@ -177,7 +177,7 @@ def test_cockpit_packages_have_page_and_no_web_server(machine: BareSandbox, deb:
     assert scripts.stdout.split() == ["./", "./control", "./md5sums"]
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_make_installs_and_removes_the_cockpit_page(machine: BareSandbox) -> None:
     before, after = shell(machine, f"""
         cd /usr/src/mailha-{VERSION}; make -s install-cockpit; ls /usr/share/cockpit/mailha
@@ -185,7 +185,6 @@ def test_make_installs_and_removes_the_cockpit_page(machine: BareSandbox) -> Non
     assert set(before.split()) == set(os.listdir(CHECKOUT / "cockpit")) and after == ""
 
 
-@pytest.mark.extended
 def test_shebang_lines_are_unchanged(machine: BareSandbox, deb: str, rpm: str) -> None:
     script = """
         rm -rf /tmp/deb /tmp/rpm; mkdir /tmp/deb /tmp/rpm
@@ -199,7 +198,6 @@ def test_shebang_lines_are_unchanged(machine: BareSandbox, deb: str, rpm: str) -
                           "#!/usr/bin/sh"}
 
 
-@pytest.mark.extended
 def test_rpm_has_expected_files_and_compiled_modules(machine: BareSandbox, rpm: str) -> None:
     files = modes(shell(machine, f"rpm -qlvp {rpm}").stdout)
     assert {path: files.get(path) for path in expected_files()} == expected_files()
@@ -207,7 +205,6 @@ def test_rpm_has_expected_files_and_compiled_modules(machine: BareSandbox, rpm: 
     assert len(compiled) == len([path for path in expected_files() if path.endswith(".py")])
 
 
-@pytest.mark.extended
 def test_rpm_and_deb_have_the_same_files(machine: BareSandbox, deb: str, rpm: str) -> None:
     """This includes documents and manual pages. Each format compresses some and adds others."""
     format_specific = {"/usr/share/doc/mailha/copyright", "/usr/share/doc/mailha/changelog",
@@ -235,7 +232,6 @@ def test_rpm_uses_directory_macros(machine: BareSandbox) -> None:
                    f"[ -e {root}/usr/man/man8/mailha.8 ]; [ ! -e {root}/usr/sbin ]")
 
 
-@pytest.mark.extended
 def test_packaged_documents_have_no_broken_links(machine: BareSandbox,
                                                  deb: str, rpm: str) -> None:
     """Debian compresses large documents by default, which breaks the links to them."""
@@ -252,7 +248,6 @@ def test_packaged_documents_have_no_broken_links(machine: BareSandbox,
         assert [link for link in links if not (link[0].parent / link[1]).is_file()] == []
 
 
-@pytest.mark.extended
 def test_packages_declare_their_dependencies(machine: BareSandbox, deb: str, rpm: str) -> None:
     fields = shell(machine, f"dpkg-deb -f {deb} Depends Recommends").stdout
     assert "pacemaker" in fields and "python3" in fields.split("Recommends")[0]
@@ -265,7 +260,6 @@ def test_packages_declare_their_dependencies(machine: BareSandbox, deb: str, rpm
     assert {"pacemaker", "resource-agents", "rsync", "python3 >= 3.9"} <= set(required)
 
 
-@pytest.mark.extended
 def test_package_scripts_do_not_control_services(machine: BareSandbox, deb: str,
                                                  rpm: str) -> None:
     scripts = shell(machine, f"""
@@ -304,7 +298,6 @@ for directory, _, files in os.walk(root + "{LIBRARY}"):
 """Prints the source path that is recorded in each compiled module below a root directory."""
 
 
-@pytest.mark.extended
 def test_compiled_modules_have_installed_source_paths(installed: BareSandbox,
                                                       rpm: str) -> None:
     """Python would search for a relative path in the current directory."""
@@ -337,7 +330,7 @@ UPGRADES = int(os.environ.get("MAILHA_UPGRADES", "2"))
 failed."""
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_no_monitor_fails_during_upgrades(installed: BareSandbox, deb: str) -> None:
     """Monitors run continuously while two packages with different modules replace each other."""
     result = installed.run(["/usr/bin/python3", "-", deb, str(UPGRADES)], input=UPGRADE_LOOP,

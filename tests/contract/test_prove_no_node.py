@@ -6,8 +6,6 @@ from __future__ import annotations
 import pytest
 from proving import ADDRESS, DEFAULTS, LIMIT, NODES, STRIP, THREE, UNFENCED, found, prove
 
-pytestmark = pytest.mark.extended
-
 ONLINE = 'in_ccm="true" crmd="online" join="member" expected="member"'
 
 RUNNING = f"""<cib><configuration><crm_config/>

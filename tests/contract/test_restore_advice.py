@@ -13,8 +13,6 @@ from mailserver.recipe import DOVECOT
 from twonode import image, layer
 from twonode.bare import BareSandbox
 
-pytestmark = pytest.mark.extended
-
 PAGE = Path(__file__).resolve().parents[2] / "docs/backup.md"
 SUITE = "bookworm"
 """The release whose Dovecot reads the configuration below."""

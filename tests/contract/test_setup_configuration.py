@@ -37,7 +37,7 @@ def sites(*default):
     """Return a mark for every mail server and kind of disk. Only the matrix runs all of them."""
     return pytest.mark.parametrize("server, mirror", [
         pytest.param(server, mirror, id=f"{server}-{mirror and 'drbd' or 'shared'}",
-                     marks=[] if (server, mirror) in default else pytest.mark.matrix)
+                     marks=[] if (server, mirror) in default else pytest.mark.release)
         for server in sample_sites.SERVERS for mirror in ("", drbd.NAME)])
 
 
@@ -264,7 +264,7 @@ def test_a_backup_stops_only_the_services_of_a_pair(machine, server, mirror):
     require_ban_to_stop_only_services(machine, loaded(machine, server, mirror))
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 @pytest.mark.parametrize("example", ["kopano-drbd", *(
     f"{server}-shared-storage" for server in ("bluemind", "cyrus", "dovecot", "kopano"))])
 def test_a_backup_stops_only_the_services_of_an_example(machine, example):
@@ -284,7 +284,7 @@ def serving(machine, server, mirror):
     return sample_sites.site(server, mirror), running(machine, loaded(machine, server, mirror))
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 @PAIRS
 def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
     site, cib = serving(machine, server, mirror)
@@ -299,7 +299,7 @@ def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
     assert {site.address.name} <= touched <= started_after(before, site.address.name)
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 @PAIRS
 def test_ipv6_address_follows_and_never_restarts_the_mail_server(machine, server, mirror):
     site, cib = serving(machine, server, mirror)

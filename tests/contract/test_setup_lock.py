@@ -7,11 +7,7 @@ import contextlib
 import re
 import subprocess
 
-import pytest
-
 from mailha.pair.waiting import wait_until
-
-pytestmark = pytest.mark.extended
 
 ASKS, REFUSED = "? the other machine", "setup is already running on"
 

@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Setup and its undo keep the administrator's files at the paths that setup uses, too."""
 
-import pytest
-
 from mailha.cluster.fence_agents import KEY
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import devices
@@ -10,8 +8,6 @@ from mailha.steps import configuration, corosync, drbd, witness
 from mailha.tasks.setup import dissolve
 from mailha.tasks.setup.steps import single
 from mailha.tasks.setup.undo import undo
-
-pytestmark = pytest.mark.extended
 
 
 def test_secrets_of_the_administrator_are_not_deleted(machines):

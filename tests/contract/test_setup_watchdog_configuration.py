@@ -17,9 +17,9 @@ from mailha.tasks.setup.steps import sbd
 from test_examples import OF_OLD
 from test_setup_configuration import loaded, machine, on_file, patched  # noqa: F401 (a fixture)
 
-# flake8: noqa: F811 (the fixture is a parameter)
+# ruff: noqa: F811 (the fixture is a parameter)
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 
 def configuration(text):

@@ -5,8 +5,6 @@ import pytest
 
 from mailha.pair import access
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.fixture(autouse=True)
 def debian_13(monkeypatch):

@@ -14,8 +14,6 @@ from mailserver import recipe
 from twonode import layer
 from twonode.pair import INTERFACE, NETWORK
 
-pytestmark = pytest.mark.extended
-
 NEW = f"{NETWORK}.77"
 
 MAIN_CF = """compatibility_level = 2

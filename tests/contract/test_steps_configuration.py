@@ -15,8 +15,6 @@ from mailha.tasks.setup.steps import edited_files, program_settings
 from mailserver import recipe
 from twonode import layer
 
-pytestmark = pytest.mark.extended
-
 REDIS = "/etc/redis/redis.conf"
 
 

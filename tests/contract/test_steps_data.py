@@ -17,8 +17,6 @@ from mailha.steps.state import MOVED
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from mailha.tasks.setup.steps import data, holders, single, transfer
 
-pytestmark = pytest.mark.extended
-
 MESSAGE = "/var/vmail/anna/new/1"
 SITE_MOUNTS = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mounts {AGENTS}/site-mounts"
 

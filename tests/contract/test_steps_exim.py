@@ -9,7 +9,7 @@ from two_machines import ADDRESS
 from mailha.products import programs
 from twonode import layer
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture(scope="module")

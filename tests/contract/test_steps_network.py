@@ -14,8 +14,6 @@ from mailserver import recipe
 from twonode import layer
 from twonode.pair import INTERFACE, NETWORK
 
-pytestmark = pytest.mark.extended
-
 OFFICE = "203.0.113.0/25"
 PORTS = (25, 143, 993, 4190)
 SERVICES = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mail_site_services {AGENTS}/site-services"
@@ -71,7 +69,7 @@ os.fork() or signal.pause()" >/dev/null 2>&1""")
 
 
 @pytest.mark.parametrize("name", ["iptables", *(
-    pytest.param(name, marks=pytest.mark.matrix)
+    pytest.param(name, marks=pytest.mark.release)
     for name in ("mixed", "legacy", "ufw", "firewalld"))])
 def test_closed_ports_are_found_with_any_firewall(machines, pair, name):
     machines.alice.sh(FIREWALLS[name])

@@ -13,8 +13,6 @@ from mailha.tasks import preflight
 from mailha.tasks.setup import change
 from mailha.tasks.setup.steps import adoption, alerts, holding, node_timeout
 
-pytestmark = pytest.mark.extended
-
 
 def test_what_a_new_machine_lacks_is_an_answer(machines):
     pair = machines.plan(directories=[])

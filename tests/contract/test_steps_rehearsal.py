@@ -12,8 +12,6 @@ from mailha.steps import state, volumes
 from mailha.tasks.setup import move
 from mailha.tasks.setup.steps import accepted_mail, baseline, rehearsal, transfer
 
-pytestmark = pytest.mark.extended
-
 JOURNALCTL = """#!/bin/sh
 # A stand-in, with lines like those of fail2ban.
 echo "fail2ban [7]: WARNING 'allowipv6' not defined in 'Definition'"

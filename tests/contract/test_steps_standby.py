@@ -10,8 +10,6 @@ from mailha.common import errors
 from mailha.services import guards
 from mailha.steps import configuration, packages, units
 
-pytestmark = pytest.mark.extended
-
 SYSTEM = "/etc/systemd/system"
 
 

@@ -15,8 +15,6 @@ from mailha.tasks.setup import move
 from mailha.tasks.setup.disk_questions import DiskQuestions
 from mailha.tasks.setup.steps import sbd
 
-pytestmark = pytest.mark.extended
-
 
 def put_file(host, device, name="mail", *, mkfs=True):
     if mkfs:

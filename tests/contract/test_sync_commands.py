@@ -14,8 +14,6 @@ from sync_pair_of_nodes import RESOURCE, Nodes, call
 from mailha.sync import control
 from mailha.sync.generation import SyncState
 
-pytestmark = pytest.mark.anywhere
-
 
 @pytest.fixture
 def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Nodes]:

@@ -24,8 +24,6 @@ from mailha.sync.manifest import Manifest
 from mailha.sync.peers import Peer
 from mailha.sync.settings import SyncSettings
 
-pytestmark = pytest.mark.anywhere
-
 
 @pytest.fixture
 def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Nodes]:

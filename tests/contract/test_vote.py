@@ -3,8 +3,6 @@
 
 import pytest
 
-pytestmark = pytest.mark.extended
-
 STAND_IN = """
 printf '#!/bin/sh\\necho status $(nice)\\n' >/usr/sbin/corosync-cmapctl
 """

@@ -20,7 +20,7 @@ import pytest
 from twonode import bmc
 from twonode.sandbox import Sandbox
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 RECORDED = Path(__file__).resolve().parents[1] / "unit/data/why"
 
@@ -67,7 +67,7 @@ def test_the_true_cause_is_named(sandbox: Sandbox, case: str, kind: str, text: s
     assert (kind, text) in {(cause["kind"], cause["text"]) for cause in causes}
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_sbd_reset_and_watchdog_wait_are_explained(sandbox: Sandbox) -> None:
     report = run_why(sandbox, "watchdog", "--all").stdout
     assert "because bob or its Corosync stalled" in report

@@ -11,8 +11,6 @@ import pytest
 
 from mailha.prove.scheduler import digest
 
-pytestmark = pytest.mark.extended
-
 BEGIN = 1798000000
 AGENT = 'id="store" class="ocf" provider="pacemaker" type="Dummy"'
 

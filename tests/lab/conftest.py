@@ -12,6 +12,7 @@ import itertools
 import os
 import re
 import sys
+import time
 from pathlib import Path
 from typing import Any, Callable, Dict, Generator, List, Optional
 
@@ -29,14 +30,17 @@ from kopano import provision  # noqa: E402
 from labs import SUITE, end_labs_of_dead_sessions, keep, running_labs  # noqa: E402
 from ledger import book  # noqa: E402
 from mailserver.recipe import MAIL  # noqa: E402
+from runner import plugin  # noqa: E402
 from twonode import evidence, layer, preflight  # noqa: E402
 from twonode import image as root_image  # noqa: E402
+from twonode.cpulog import CpuLog  # noqa: E402
 from twonode.lab import Lab  # noqa: E402
 
 from serving_cluster import ServingCluster  # noqa: E402
 
 _serving: List[ServingCluster] = []
 _failed: List[pytest.Item] = []
+_beginnings: Dict[pytest.Item, float] = {}
 
 
 @pytest.fixture(scope="session")
@@ -75,13 +79,26 @@ def make_lab(image: Path) -> Generator[Callable[..., Lab], None, None]:
         lab.down()
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Note when a test begins, before its first fixture."""
+    _beginnings[item] = time.time()
+
+
 @pytest.fixture(autouse=True)
-def ledger(request: pytest.FixtureRequest) -> Generator[None, None, None]:
-    """After each stage of a journey, add what has succeeded on its nodes to the ledger."""
+def records(request: pytest.FixtureRequest) -> Generator[None, None, None]:
+    """Report the CPU time of the nodes. After a stage of a journey, also report its steps, and add
+    what has succeeded to the ledger."""
     yield
-    if request.node.get_closest_marker("journey"):
-        for lab in running_labs:
+    since, cpu, steps = _beginnings[request.node], 0.0, []
+    for lab in running_labs:
+        log = CpuLog(lab.places.cpu_log)
+        cpu += log.seconds(since, time.time())
+        if request.module.__name__.startswith("test_journey_"):
             book.collect(lab)
+            for begin, end, name in book.times(lab, since):
+                steps.append((name, end - begin, log.seconds(begin, end)))
+    request.node.user_properties += [(plugin.NODES_CPU, cpu), (plugin.STEPS, steps)]
 
 
 @pytest.fixture(scope="session")

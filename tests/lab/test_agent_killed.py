@@ -15,9 +15,9 @@ from agent_node import Node
 from calling import Answer
 from waiting import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
-MANAGERS = ["systemd", pytest.param("direct", marks=pytest.mark.matrix)]
+MANAGERS = ["systemd", "direct"]
 FEW = "server dagent ical"
 
 
@@ -29,8 +29,7 @@ def instants(answer: Answer, count: int, first: float = 0.0) -> List[float]:
     return [answer.seconds * (number + first) / count for number in range(count + 1)]
 
 
-@pytest.mark.parametrize("manager, first", [
-    ("systemd", 0.0), pytest.param("direct", 0.5, marks=pytest.mark.matrix)])
+@pytest.mark.parametrize("manager, first", [("systemd", 0.0), ("direct", 0.5)])
 def test_stop_cleans_up_after_killed_start(node: Node, manager: str, first: float) -> None:
     whole = node.started(manager=manager)
     node.stopped(manager=manager)

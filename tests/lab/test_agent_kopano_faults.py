@@ -10,9 +10,9 @@ import pytest
 from agent_node import KOPANO_IP, Node
 from waiting import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
-MANAGERS = ["systemd", pytest.param("direct", marks=pytest.mark.matrix)]
+MANAGERS = ["systemd", "direct"]
 
 # Occupies a service's port on the floating address.
 SQUATTER = """python3 -c "
@@ -30,7 +30,6 @@ time.sleep(60)
 READER = """exec mariadb kopano -e "LOCK TABLES settings READ; SELECT SLEEP(600)" """
 
 
-@pytest.mark.matrix
 def test_start_reports_dead_ldap_server(node: Node) -> None:
     plugin = "/usr/lib/kopano/libkcserver-ldap.so"
     node.write(plugin, "")
@@ -128,9 +127,7 @@ def test_service_that_ignores_sigterm_is_killed_in_time(node: Node, manager: str
 
 
 @pytest.mark.parametrize("manager, service", [
-    ("systemd", "spooler"), pytest.param("direct", "server", marks=pytest.mark.matrix),
-    pytest.param("systemd", "gateway", marks=pytest.mark.matrix),
-    pytest.param("direct", "spooler", marks=pytest.mark.matrix)])
+    ("systemd", "spooler"), ("direct", "server"), ("systemd", "gateway"), ("direct", "spooler")])
 def test_stop_kills_child_that_outlives_its_parent(node: Node, manager: str, service: str) -> None:
     node.vices(f"{service}: ignore_term_child")
     services = "server" if service == "server" else f"server {service}"
@@ -161,8 +158,8 @@ def test_start_fails_if_service_exits_with_0(node: Node, manager: str) -> None:
 
 
 @pytest.mark.parametrize("manager, service, port", [
-    ("systemd", "dagent", 2003), *(pytest.param(*case, marks=pytest.mark.matrix) for case in [
-        ("direct", "server", 236), ("systemd", "server", 236), ("direct", "dagent", 2003)])])
+    ("systemd", "dagent", 2003), ("direct", "server", 236), ("systemd", "server", 236),
+    ("direct", "dagent", 2003)])
 def test_start_reports_port_in_use(node: Node, manager: str, service: str, port: int) -> None:
     """kopano-server up to 8.7 then kills its process group, and kopano-dagent exits with 0."""
     services = "server" if service == "server" else f"server {service}"

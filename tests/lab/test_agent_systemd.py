@@ -11,8 +11,6 @@ import pytest
 from agent_node import Node
 from waiting import wait_for
 
-pytestmark = pytest.mark.extended
-
 FEW = "server dagent ical"
 
 # A unit whose start or stop blocks while a file exists.
@@ -62,7 +60,7 @@ def systemd_gone(node: Node, how: str) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("order", [
-    "daemon-reexec", pytest.param("daemon-reload", marks=pytest.mark.matrix)])
+    "daemon-reexec", pytest.param("daemon-reload", marks=pytest.mark.release)])
 def test_actions_survive_daemon_reexec_and_reload(node: Node, order: str) -> None:
     node.started(services=FEW)
     storm = node.begin_sh(f"rm -f /run/calm; until [ -e /run/calm ]; do systemctl {order} || :;"

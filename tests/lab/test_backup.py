@@ -21,7 +21,7 @@ from mirrored import LONG_TIMEOUT, Traffic, active, other, task
 from waiting import wait_for
 from whole_sites import sh, site, subjects, succeeds, wait_for_pair, wait_for_site, words
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 ANNA, BERT = "anna@office.example", "bert@office.example"
 

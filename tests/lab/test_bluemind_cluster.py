@@ -28,7 +28,7 @@ from failover.product import places
 from failover.products.bluemind import SERVICES, BlueMind
 from twonode.lab import LabError
 
-pytestmark = [pytest.mark.releases, pytest.mark.slow]
+pytestmark = [pytest.mark.each_debian, pytest.mark.release]
 
 FIRMWARE_SECONDS = 5.0
 
@@ -197,12 +197,12 @@ def newer(site: Site) -> List[str]:
     return RELEASES[product.release].successors()
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_update_to_new_build_with_crm(site: Site) -> None:
     update(site, "crm", newer(site)[0], wizard=False)
 
 
-@pytest.mark.matrix     # test_cluster_versions shows it with Kopano
+@pytest.mark.release     # test_cluster_versions shows it with Kopano
 def test_unapproved_release_on_standby_is_refused(site: Site) -> None:
     """The wrong order: update one node, give no approval, and switch over at once."""
     active, standby = site.active, site.standby
@@ -227,7 +227,7 @@ def _runs(site: Site, node: str) -> bool:
     return state is not None and state.only_place(SERVICES) == node
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_update_to_new_release_with_pcs(site: Site) -> None:
     update(site, "pcs", newer(site)[1], wizard=True)
 
@@ -235,7 +235,7 @@ def test_update_to_new_release_with_pcs(site: Site) -> None:
 # -- faults -------------------------------------------------------------------------------------
 
 @pytest.mark.parametrize("service", [
-    "bm-cyrus-imapd", pytest.param("bm-tika", marks=pytest.mark.matrix)])
+    "bm-cyrus-imapd", pytest.param("bm-tika", marks=pytest.mark.release)])
 def test_killed_service_is_recovered_or_reported(site: Site, service: str) -> None:
     faults.resource_failure(site.cluster, [site.sender], service, print)
 

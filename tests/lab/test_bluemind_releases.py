@@ -16,7 +16,7 @@ from waiting import wait_for
 from bluemind.layout import USERS
 from bluemind.releases import SYSV, TARGET, UNITS
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 CORE, CYRUS, TIKA = "bm-core.service", "bm-cyrus-imapd.service", "bm-tika.service"
 SOME = f"{CORE} {TIKA} postfix@-.service"
@@ -66,9 +66,7 @@ def active_since(mail: BlueMindNode, unit: str) -> int:
     return int(mail.sh(f"systemctl show -P ActiveEnterTimestampMonotonic {unit}"))
 
 
-@pytest.mark.parametrize("mail", [
-    "target", "five", pytest.param("three", marks=pytest.mark.matrix),
-    pytest.param("four", marks=pytest.mark.matrix)], indirect=True)
+@pytest.mark.parametrize("mail", ["target", "five", "three", "four"], indirect=True)
 def test_start_order_monitor_stop_and_guards(mail: BlueMindNode) -> None:
     assert mail.probe().code == 7
     mail.started()
@@ -93,8 +91,7 @@ def test_start_order_monitor_stop_and_guards(mail: BlueMindNode) -> None:
 
 
 @pytest.mark.parametrize("serving, services", [
-    ("five", SOME), pytest.param("three", SOME, marks=pytest.mark.matrix),
-    pytest.param("target", "every one", marks=pytest.mark.matrix)], indirect=["serving"])
+    ("five", SOME), ("three", SOME), ("target", "every one")], indirect=["serving"])
 def test_killed_service_restarts_alone_unless_others_need_it(
         serving: BlueMindNode, services: str) -> None:
     for unit in services.split() if services == SOME else serving.units:
@@ -189,7 +186,6 @@ def test_stop_waits_for_members_of_stopped_target(mail: BlueMindNode) -> None:
     mail.sh("umount /var/spool/bm-hsm && umount /var/spool/cyrus")
 
 
-@pytest.mark.matrix     # test_agent_units has it for Kopano
 def test_ocf_tester_passes(mail: BlueMindNode) -> None:
     output = mail.sh(f"ocf-tester -n test -o CRM_meta_timeout=300000 {AGENT} 2>&1",
                      check=False, timeout=900)      # its own timeout of 20 s is too short

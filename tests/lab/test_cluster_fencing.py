@@ -76,7 +76,7 @@ def test_broken_fencing_blocks_starts_but_stops_nothing(cluster: ServingCluster)
     assert is_untouched(cluster, "bob")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_manual_failover_follows_manual_node(cluster: ServingCluster) -> None:
     before, after = "bob", "alice"
     stop(cluster)

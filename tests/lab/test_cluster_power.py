@@ -11,7 +11,7 @@ from kopano.layout import SERVICES
 from cluster_view import UNITS
 from serving_cluster import ServingCluster
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 CLEAN_STOP = 85.0
 """The limit for a shutdown under mail load, in seconds; 9 is usual. A deadlock between a stop job
@@ -65,7 +65,7 @@ def test_recent_messages_survive_power_loss(cluster: ServingCluster) -> None:
     assert f"{cluster.active} fenced {node}" in output, output
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_boot_without_cluster_starts_no_enabled_unit(cluster: ServingCluster) -> None:
     node = cluster.active
     survivor = cluster.other(node)
@@ -102,7 +102,7 @@ def test_boot_without_cluster_starts_no_enabled_unit(cluster: ServingCluster) ->
     cluster.all_run(on=survivor)
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_loss_of_node_and_bmc_needs_manual_confirmation(cluster: ServingCluster) -> None:
     node = cluster.active
     survivor = cluster.other(node)

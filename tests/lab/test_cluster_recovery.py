@@ -11,7 +11,7 @@ from cluster_view import UNITS
 from failover import faults
 from serving_cluster import DEEP_INTERVAL, ServingCluster
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 
 def await_recovery(cluster: ServingCluster, node: str, *, since: float) -> None:
@@ -58,7 +58,7 @@ def test_independent_service_is_restarted_alone(cluster: ServingCluster) -> None
     assert cluster.fail_count("kopano_services", node) == 0
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_night_runbook_shows_and_clears_failure(cluster: ServingCluster) -> None:
     node, since = cluster.active, time.time()
     cluster.kill(node, "kopano-server")
@@ -77,7 +77,7 @@ def test_night_runbook_shows_and_clears_failure(cluster: ServingCluster) -> None
     assert "kopano_services: migration-threshold" not in after_cleanup
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_database_recovery_restarts_kopano_once(cluster: ServingCluster) -> None:
     node, database = cluster.active, cluster.place_of("mysqld")
     since = time.time()
@@ -91,7 +91,7 @@ def test_database_recovery_restarts_kopano_once(cluster: ServingCluster) -> None
     assert cluster.fail_count("kopano_services", node) == 0
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_kopano_is_degraded_until_database_returns(cluster: ServingCluster) -> None:
     node, database = cluster.active, cluster.place_of("mysqld")
     # The cluster stops monitoring the database, so only Kopano notices its failure.

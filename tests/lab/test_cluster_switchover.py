@@ -10,7 +10,6 @@ from failover.product import Move
 from serving_cluster import ServingCluster
 
 
-@pytest.mark.extended
 def test_standby_causes_switchover_without_failback(cluster: ServingCluster) -> None:
     before = cluster.active
     after = cluster.other(before)
@@ -27,7 +26,6 @@ def test_standby_causes_switchover_without_failback(cluster: ServingCluster) -> 
     assert cluster.happenings("failed", "found", "fenced") == []
 
 
-@pytest.mark.extended
 def test_shell_in_the_queue_does_not_get_the_node_fenced(cluster: ServingCluster) -> None:
     """Postfix's queue is unmounted lazily, so the Filesystem agent cannot find such a shell."""
     before = cluster.active
@@ -39,7 +37,7 @@ def test_shell_in_the_queue_does_not_get_the_node_fenced(cluster: ServingCluster
     assert "keeps an unmounted disk open" in cluster.journal(before)
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_switchover_works_in_manually_built_cluster(cluster: ServingCluster) -> None:
     after = cluster.other(cluster.active)
     cluster.run_runbook("maintenance.move", on=after, switchover="switchover --yes")
@@ -48,7 +46,7 @@ def test_switchover_works_in_manually_built_cluster(cluster: ServingCluster) -> 
     assert cluster.happenings("failed", "found", "fenced") == []
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_switchover_does_not_wait_for_gateway_clients(cluster: ServingCluster) -> None:
     """The gateway disconnects its clients at once, and would then wait 10 s for no reason."""
     node = cluster.active
@@ -57,7 +55,7 @@ def test_switchover_does_not_wait_for_gateway_clients(cluster: ServingCluster) -
     assert "gateway did not stop in time; sending SIGKILL" in cluster.journal(node)
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_kopano_can_be_moved_away_from_its_database(cluster: ServingCluster) -> None:
     database = cluster.place_of("mysqld")
     cluster.bring_to(database)
@@ -69,7 +67,7 @@ def test_kopano_can_be_moved_away_from_its_database(cluster: ServingCluster) -> 
     assert cluster.happenings("failed", "found", "fenced") == []
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_crm_resource_restart_restarts_kopano_in_place(cluster: ServingCluster) -> None:
     node = cluster.active
     before = cluster.processes(node)

@@ -27,7 +27,7 @@ from mailha.flow.result import Outcome
 from mailha.site import watch_settings
 from mailha.status import report as model
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/cockpit.md"
 
@@ -69,7 +69,7 @@ def pair(lab):
 
 @pytest.fixture
 def browser(lab):
-    # Only `tests/run matrix` installs Selenium, and every part collects this file.
+    # Only `tests/run release` installs Selenium, and every part collects this file.
     from browser import Browser
     with lab.network():
         browser = Browser()

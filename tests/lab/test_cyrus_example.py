@@ -200,7 +200,7 @@ systemctl enable --quiet --now postfix
 """
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_setup_adds_postfix_without_restarting_cyrus(lab):
     """This is the setup of clusters that are older than the Postfix agent."""
     def started():

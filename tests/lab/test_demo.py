@@ -19,7 +19,7 @@ from twonode.bare import BareSandbox
 from twonode.lab import Lab
 from waiting import wait_for
 
-pytestmark = pytest.mark.tools
+pytestmark = pytest.mark.release
 
 DEMO = Path(__file__).resolve().parents[2] / "lab/demo"
 
@@ -155,9 +155,9 @@ def test_failover_is_simulated_without_mount_rights(image: Path) -> None:
                         ["/mailha/tests/run", "lab"]):
             code, output = run(*command)
             assert code == 1 and "namespaces cannot be used here" in output.splitlines()[-1], output
-        (container.scratch / "tests/runner.py").write_text(
+        (container.scratch / "tests/runner/__main__.py").write_text(
             "import os, sys\nprint(*sys.argv[1:], os.environ['LEFT_OUT'])\n")
         code, output = run("/mailha/tests/run")
         assert code == 0 and output.startswith(
-            "unit lint anywhere lab and most of contract are left out, since namespaces cannot"
+            "anywhere The real cluster and the cluster's tools are left out, since namespaces cannot"
         ), output

@@ -21,7 +21,7 @@ from newer_packages import add_repository, postinst, publish
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, words
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture(scope="module")

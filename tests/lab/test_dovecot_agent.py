@@ -13,7 +13,7 @@ from waiting import wait_for
 
 from mailha.products import programs
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 
 @pytest.fixture(scope="module")
@@ -205,7 +205,7 @@ def test_dovecot_starts_with_listeners_that_are_off_or_send_no_banner(node):
     assert node.call("monitor", level=10).code == 0
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_postfix_starts_without_port_25_and_reports_bad_setting(node):
     def call(action, **options):
         return node.call(action, agent="postfix", queue_dir=f"{DIRECTORY}/queue", **options)

@@ -12,7 +12,7 @@ import pytest
 
 from waiting import wait_for
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 CONFIGURATION = """
 primitive drbd_mail ocf:linbit:drbd params drbd_resource=mail \\

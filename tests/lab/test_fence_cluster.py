@@ -27,7 +27,7 @@ from twonode.chassislog import IDRAC, IPMI, POWER
 from twonode.lab import Lab
 from twonode.plan import BMC_PASSWORD, BMC_USER
 
-pytestmark = [pytest.mark.releases, pytest.mark.slow]
+pytestmark = [pytest.mark.each_debian, pytest.mark.release]
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
@@ -186,7 +186,7 @@ def topology(lab: Lab) -> str:
 
 
 @pytest.mark.parametrize("agent", [
-    "fence_ipmi", pytest.param("fence_racadm", marks=pytest.mark.matrix)])
+    "fence_ipmi", pytest.param("fence_racadm", marks=pytest.mark.release)])
 def test_stonith_admin_lists_describes_and_validates_agent(lab: Lab, agent: str) -> None:
     assert agent in crm(lab, "stonith_admin", "--list-installed")
     described = crm(lab, "stonith_admin", "--metadata", "--agent", agent)
@@ -209,7 +209,7 @@ def test_stonith_admin_lists_describes_and_validates_agent(lab: Lab, agent: str)
     assert verdict(*good, "method=fly") != 0
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_two_level_example_starts_all_devices(empty: Lab) -> None:
     load(empty, topology(empty))
     wait_for("all devices", lambda: started(empty) == {
@@ -220,7 +220,7 @@ def test_two_level_example_starts_all_devices(empty: Lab) -> None:
     assert "Failed" not in crm(empty, "crm_mon", "-1")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 @pytest.mark.parametrize("agent", AGENTS)
 def test_pcs_creates_a_device_that_works(empty: Lab, agent: str) -> None:
     crm(empty, "pcs", "stonith", "create", "made_by_pcs", agent,
@@ -233,7 +233,7 @@ def test_pcs_creates_a_device_that_works(empty: Lab, agent: str) -> None:
     assert "unheard_of" not in crm(empty, "cibadmin", "--query")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_device_without_node_or_list_matches_any_target(empty: Lab) -> None:
     """With `node`, the device's status check applies to that node only."""
     load(empty, "\n".join([device(empty, "peer", "fence_ipmilan", "bob"),
@@ -299,7 +299,7 @@ def test_second_level_fences_if_ipmi_is_unresponsive(empty: Lab) -> None:
     assert (IPMI, "power off") not in orders(empty, "bob", begin)
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_both_feeds_are_off_before_either_is_on(empty: Lab) -> None:
     """As in examples/fencing/power-feeds. Two devices for one BMC simulate the power strips."""
     feeds = [device(empty, name, "fence_ipmi", "bob", node="bob", pcmk_host_list="bob")

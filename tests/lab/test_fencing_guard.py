@@ -12,7 +12,7 @@ import pytest
 from twonode.lab import Lab
 from waiting import wait_for
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 GUARD = """
 property stonith-enabled=false
@@ -75,7 +75,7 @@ def set_manual_node(lab: Lab, node: str) -> None:
         "--parameter-value", node)
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_manual_failover_from_refusal_to_other_node(lab: Lab) -> None:
     # manual_node is not set, so no node may start.
     wait_for("both refusals", lambda: len(refusals(lab)) == 2)

@@ -8,8 +8,6 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.extended
-
 FOLLOW_REMEDY = """
 import subprocess, sys
 from mailha.check.needs import interfaces

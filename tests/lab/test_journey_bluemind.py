@@ -15,8 +15,6 @@ from mirrored import task
 from pip_install import ALL_START, INSTALL, PIP, VENV, install
 from whole_sites import check, sh, words
 
-pytestmark = pytest.mark.journey
-
 
 @pytest.fixture(scope="module")
 def lab(image):
@@ -60,7 +58,7 @@ def test_switchover_returns_to_the_fenced_node(lab, traffic):
     switch_over(lab, traffic, healthy(lab))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_switchover_away_from_the_fenced_node_is_not_called_a_failover(lab, traffic):
     def last_failover():
         sh(lab, healthy(lab), "systemctl start mailha-watch")

@@ -19,7 +19,7 @@ from mirrored import active, other, task
 from waiting import wait_for
 from whole_sites import check, sh, succeeds
 
-pytestmark = [pytest.mark.journey, pytest.mark.releases]
+pytestmark = pytest.mark.each_debian
 
 RESOURCE = "cyrus_imapd"
 
@@ -99,7 +99,7 @@ def test_failover_sends_alerts(remote_server):
     assert len(subjects) <= 5, subjects
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_failed_logins_send_an_alert(lab, remote_server):
     lab.execute("bob", ["systemctl", "mask", "--runtime", "--now", "saslauthd"], timeout=60)
     wait_for("the alert", lambda: "cyrus_imapd on bob is degraded" in str(remote_server.subjects()))
@@ -135,7 +135,7 @@ def test_certbot_runs_only_on_active_node(lab):
     assert renewed == ["bob"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_switchover_drill_fences_no_node(lab):
     healthy(lab)
     assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
@@ -184,7 +184,7 @@ def test_users_and_system_groups_follow_the_active_node(lab):
                  == expected)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
     """The next stage finds the pair healthy, and switches over to the repaired node."""
     node = active(lab)
@@ -204,7 +204,7 @@ def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
     sh(lab, node, "crm_resource --wait")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
     node = active(lab)
     standby = other(lab, node)
@@ -220,7 +220,7 @@ def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
     sh(lab, standby, findings_in_status(lab, node)["groups-differ"]["remedy"])
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_remedy_makes_cyrus_present_a_renewed_certificate(lab):
     def remedies():
         report = json.loads(task(lab, node, "status", "--probe", "--json").stdout)

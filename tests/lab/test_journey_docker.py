@@ -22,8 +22,6 @@ from mirrored import task
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, wait_for_site, words
 
-pytestmark = pytest.mark.journey
-
 RELAY_DENIED = 454
 LOCK = "/var/lib/docker/volumes/club_mail/_data/club.example/anna/Maildir/dovecot-uidlist.lock"
 
@@ -116,7 +114,7 @@ def test_stopped_container_is_named_and_restarted_alone(lab, traffic):
     assert sh(lab, node, started) == before
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_all_containers_run_again_after_a_crash_of_docker(lab, traffic):
     pid = "docker inspect --format '{{.State.Pid}}' club-redis || echo 0"
     before = sh(lab, "bob", f"{pid}; pkill -KILL -x dockerd")
@@ -136,7 +134,7 @@ def test_switchover_ends_containers_that_outlive_docker(lab, traffic):
     traffic.flows("after the switchover")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_backup_needs_stopped_containers(lab, traffic):
     program = ["--", "sh", "-c", '! pgrep -x redis-server && find "$@" -name dump.rdb', "-"]
     refused = task(lab, "alice", "backup", *program)

@@ -23,8 +23,6 @@ from newer_packages import (add_repository, boots, finish, packages, postinst, p
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, wait_for_pair, wait_for_site, words
 
-pytestmark = pytest.mark.journey
-
 ANNA, BERT, PROBE = "anna@town.example", "bert@town.example", "user1@town.example"
 ADMIN = "admin@elsewhere.example"
 
@@ -175,7 +173,7 @@ def test_dry_run_and_answer_no_change_nothing(lab, node):
     assert task(lab, node, "switchover", node, "--yes").returncode == 0 and active(lab) == node
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_mail_returns_after_a_start_that_bars_all_nodes(lab, node, traffic):
     """IPaddr2 exits with 6 if its interface was renamed. The next stage shows the remedy works."""
     standby = other(lab, node)
@@ -234,7 +232,7 @@ def test_backup_contains_mail_and_dumps(lab, node, traffic):
     traffic.flows("after the backup")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_new_service_is_reported_and_added_without_restart(lab, node, traffic):
     standby = other(lab, node)
     sh(lab, node, f"{INSTALL} memcached; mkdir /var/lib/counter; "
@@ -335,7 +333,7 @@ def test_new_machine_takes_over_and_old_keys_are_refused(lab, node, traffic):
     assert sh(lab, "bob", "curl -s localhost:8080") == "open today" and subjects(lab, BERT)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     for name in lab.plan.nodes:
         sh(lab, name, f"{INSTALL} xfsprogs")
@@ -362,7 +360,7 @@ def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     assert mebibytes(lab, standby) == before + 160
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node, repository):
     """The fencing of an earlier stage suspends the grace period; test_update counts the alerts."""
     before, started = boots(lab), starts(lab)
@@ -377,7 +375,7 @@ def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node,
     require_finished(lab)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node, repository):
     started = starts(lab)
     publish(lab, "ssl-cert", script=postinst("doveadm reload"))

@@ -13,7 +13,7 @@ from ledger import book
 from mirrored import active, other, task, wait_for_both_copies
 from whole_sites import sh, succeeds, words
 
-pytestmark = [pytest.mark.journey, pytest.mark.kernels, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +39,6 @@ def test_setup_creates_a_mirrored_pair(lab):
     slow_down_operations(lab)
 
 
-@pytest.mark.slow
 def test_switchover_needs_the_second_copy(lab, node, traffic):
     standby = other(lab, node)
     sh(lab, standby, "drbdadm disconnect mail")
@@ -65,7 +64,6 @@ def test_standby_takes_over_after_a_power_cut(lab, node, traffic):
     traffic.cut_power(lab, node)
 
 
-@pytest.mark.slow
 def test_undo_leaves_one_machine_that_boots_alone_without_drbd(lab, node, traffic):
     retired = other(lab, node)
     traffic.flows("before the undo")

@@ -20,8 +20,6 @@ from mirrored import active, other, task
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, words
 
-pytestmark = pytest.mark.journey
-
 
 @pytest.fixture(scope="module")
 def lab(image):

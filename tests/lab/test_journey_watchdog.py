@@ -27,7 +27,7 @@ from watchdog_setup import (ANNA, HANDED_OVER, WITH_WITNESS, WITNESS, change, fo
                             wait_for_votes, write_answers)
 from whole_sites import check, sh, succeeds, words
 
-pytestmark = [pytest.mark.journey, pytest.mark.timeout(3600)]
+pytestmark = pytest.mark.timeout(3600)
 
 CONFIGURATION = "cibadmin --query --scope configuration"
 
@@ -194,7 +194,7 @@ def postpone_recurring_monitor(lab, node, device):
     wait_for("the first monitor", lambda: succeeds(lab, node, f"cibadmin -Q --xpath '{result}'"))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_frozen_node_is_reset_by_its_watchdog(lab, traffic):
     begin, node = time.time(), active(lab)
     standby, device = other(lab, node), f"fence_{node}"
@@ -226,7 +226,7 @@ def test_witness_votes_for_the_active_node_in_a_split(lab, traffic):
     assert active(lab) == node and not mounted(lab, begin)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_watchdog_is_disabled_while_witness_is_down(lab, traffic):
     begin, node = time.time(), healthy(lab)
     lab.poweroff(WITNESS)
@@ -272,7 +272,7 @@ def run_regular_switchover(lab, node):
     return task(lab, node, "schedule")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_regular_switchover_returns_from_a_node_where_no_mail_flows(lab, traffic):
     node = healthy(lab)
     standby = other(lab, node)

@@ -20,7 +20,7 @@ from mailserver.recipe import MAIL
 from mirrored import LONG_TIMEOUT, MIN_MESSAGES, active, disable_throttling, wait_for_both_copies
 from waiting import wait_for
 
-pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
 
 USER, PASSWORD = "anna", "s3cret"
 

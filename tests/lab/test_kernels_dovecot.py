@@ -17,7 +17,7 @@ from failover.mail import MailSender, Smtp
 from mirrored import Traffic, active, other, replace, task, wait_for_both_copies
 from whole_sites import check, sh, words
 
-pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
 
 MANUAL = "mailha-drbd.8"
 RESOURCE = "/etc/drbd.d/mail.res"

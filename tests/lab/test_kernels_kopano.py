@@ -22,7 +22,7 @@ from mirrored import LONG_TIMEOUT, Traffic, active, disable_throttling, wait_for
 from twonode.plan import INTERCONNECT
 from waiting import wait_for
 
-pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
 
 # "Set it up by hand" in docs/drbd.md. The disks are new, so the first synchronisation is skipped.
 # Corosync gets the timeouts for virtual machines.

@@ -15,9 +15,9 @@ from test_kernels_dovecot import lab, traffic  # noqa: F401 (fixtures)
 from waiting import wait_for
 from whole_sites import sh, words
 
-# flake8: noqa: F811 (the fixtures are parameters)
+# ruff: noqa: F811 (the fixtures are parameters)
 
-pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
 
 
 def test_grow_refuses_without_space_or_second_copy(lab, traffic):

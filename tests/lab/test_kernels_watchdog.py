@@ -24,9 +24,9 @@ from watchdog_setup import (WITH_WITNESS, WITNESS, plug_in, prepare_witness, pul
                             wait_for_votes)
 from whole_sites import sh, words
 
-# flake8: noqa: F811 (the fixture is a parameter)
+# ruff: noqa: F811 (the fixture is a parameter)
 
-pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
 
 # Use a single layer, because a second layer would hide the accounts of the first.
 SOFTWARE = Recipe("softdog", (*DOVECOT.packages, "sbd", "corosync-qdevice", "corosync-qnetd"),

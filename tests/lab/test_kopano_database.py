@@ -112,7 +112,7 @@ def monitor(node: Machine, level: int) -> tuple[int, str]:
     return node.answer("env", *map("=".join, variables.items()), AGENT, "monitor")
 
 
-@pytest.mark.parametrize("dead", [1, pytest.param(6, marks=pytest.mark.matrix)])
+@pytest.mark.parametrize("dead", [1, pytest.param(6, marks=pytest.mark.release)])
 def test_monitor_detects_threads_without_database(node: Machine, dead: int) -> None:
     node.serve("server")
     assert monitor(node, 10)[0] == 0

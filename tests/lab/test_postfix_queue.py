@@ -15,7 +15,7 @@ from twonode import layer
 from twonode.bare import BareSandbox
 from waiting import wait_for
 
-pytestmark = pytest.mark.releases
+pytestmark = pytest.mark.each_debian
 
 LOCAL, SHARED = "/var/spool/postfix", "/srv/mail/postfix"
 
@@ -113,7 +113,6 @@ def test_postfix_with_a_log_file_starts_with_the_standbys_local_message(node):
     node.wait_for_deferred(1)
 
 
-@pytest.mark.extended
 def test_postfix_with_a_log_file_starts_after_a_crash_left_temporary_files(node):
     node.mount()
     node.sh("echo x | sendmail first@elsewhere.example")
@@ -124,7 +123,6 @@ def test_postfix_with_a_log_file_starts_after_a_crash_left_temporary_files(node)
     node.wait_for_deferred(1)
 
 
-@pytest.mark.extended
 def test_running_probe_does_not_keep_the_mail_disk_busy(node):
     node.mount()
     node.sh("postfix start")
@@ -152,7 +150,7 @@ os.chown = lambda *arguments, **options: (chown(*arguments, **options), os._exit
 """
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 @pytest.mark.parametrize("next_node", ["the same", "the first"])
 def test_an_interrupted_adoption_is_finished_by_the_next_start(node, next_node):
     def owners():
@@ -184,7 +182,7 @@ mkdir -p {SHARED}/etc; ln -s /etc/hosts {SHARED}/etc/hosts
 SERVICE = "unshare --mount --propagation slave sh -c 'echo $$; exec sleep 600 >/dev/null 2>&1' &"
 
 
-@pytest.mark.matrix     # test_site_town has one such mount
+@pytest.mark.release     # test_site_town has one such mount
 @pytest.mark.parametrize("propagation", ["rshared", "rprivate"])
 def test_mounts_below_the_queue_stay_visible_and_the_disk_can_move(node, propagation):
     node.sh(f"mount --make-{propagation} /\n{MOUNTS}")
@@ -201,7 +199,7 @@ def test_mounts_below_the_queue_stay_visible_and_the_disk_can_move(node, propaga
         assert "/srv/mail" not in node.sh(f"cat /proc/{pid}/mountinfo")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_mounts_that_a_killed_start_has_left_are_removed(node):
     node.sh(f"mount --make-rprivate /\n{MOUNTS}")
     before = node.mounts()
@@ -212,7 +210,7 @@ def test_mounts_that_a_killed_start_has_left_are_removed(node):
     assert node.mounts() == before
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_a_mount_whose_source_was_replaced_does_not_fail_the_start(node):
     node.sh(f"{MOUNTS}\nrm /run/hosts; mkdir /run/gone {LOCAL}/gone; "
             f"mount --bind /run/gone {LOCAL}/gone; rmdir /run/gone")
@@ -223,7 +221,7 @@ def test_a_mount_whose_source_was_replaced_does_not_fail_the_start(node):
     assert node.mounts() == before
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_mount_added_on_active_node_survives_stop(node):
     node.mount()
     node.sh(f"mkdir -p /run/late {LOCAL}/run/late; touch /run/late/mux\n"
@@ -232,7 +230,7 @@ def test_mount_added_on_active_node_survives_stop(node):
     node.sh(f"ls {LOCAL}/run/late/mux; umount /srv/mail")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_the_stop_leaves_the_administrators_file_system_mounted(node):
     node.sh(f"mkdir {SHARED} /srv/mail/other; mount --bind /srv/mail/other {LOCAL}")
     before = node.mounts()
@@ -240,7 +238,7 @@ def test_the_stop_leaves_the_administrators_file_system_mounted(node):
     assert node.mounts() == before
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_the_stop_unmounts_the_queue_of_a_disk_that_was_unmounted_first(node):
     node.mount()
     node.sh("umount --lazy /srv/mail")
@@ -259,7 +257,7 @@ NO_25 = "postconf -MX smtp/inet\n"
 PROXY = "smtpd_upstream_proxy_protocol=haproxy"
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 @pytest.mark.parametrize("script, checked", [
     ("", "smtp 25"),
     (POSTSCREEN, "smtp 25"),

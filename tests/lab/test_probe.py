@@ -16,7 +16,7 @@ from twonode import layer
 from twonode.bare import BareSandbox
 from waiting import wait_for
 
-pytestmark = [pytest.mark.extended, pytest.mark.releases]
+pytestmark = pytest.mark.each_debian
 
 FLOWS = "a test message is accepted and delivered, and its recipient can log in"
 ERROR = re.compile(r".*(?:warning|error|fatal|reject|lost connection|improper|failed).*", re.I)
@@ -42,7 +42,7 @@ def submission(setting):
 
 
 def variant(*values, id):
-    return pytest.param(*values, id=id, marks=pytest.mark.matrix)
+    return pytest.param(*values, id=id, marks=pytest.mark.release)
 
 
 def failures(result):
@@ -151,7 +151,7 @@ def test_users_who_can_no_longer_send_are_a_warning(site, setting, kind):
     assert failures(site.probe(by_hand=True)) == [(kind, "warning")]
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_refused_password_is_not_tried_at_the_submission_ports(site):
     assert failures(site.probe(password="wrong")) == [("login", "warning")]
     assert "SASL" not in site.log()

@@ -23,7 +23,7 @@ from twonode.enter import CommandFailed
 from twonode.lab import Lab, LabError
 from twonode.plan import BMC_USER
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 LIMIT = 240.0
 
@@ -105,9 +105,6 @@ FAULTS: Dict[str, Injection] = {
 }
 """The faults, each with the function that injects it."""
 
-VARIANTS = ("crash:disk@alice", "power:bob", "reboot:alice", "device:fence_alice,power:alice")
-"""Faults that take the same path as another fault, but on the other node or resource."""
-
 
 @pytest.fixture(scope="module")
 def shared(make_lab: Callable[..., Lab]) -> Lab:
@@ -184,9 +181,7 @@ def observed(lab: Lab) -> Optional[List[str]]:
     return [what for _, what in sorted(lines)]
 
 
-@pytest.mark.parametrize("fault", [
-    pytest.param(fault, marks=[pytest.mark.matrix] if fault in VARIANTS else [])
-    for fault in FAULTS])
+@pytest.mark.parametrize("fault", FAULTS)
 def test_cluster_behaves_as_predicted(lab: Lab, fault: str) -> None:
     expected = predicted(lab, fault)
     began = time.time()

@@ -23,7 +23,7 @@ from twonode.plan import LAN
 from waiting import wait_for
 from whole_sites import sh, succeeds, words
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 OLD6, NEW6, UNUSED6, OUTSIDE6 = (f"2001:db8::{number}" for number in (100, 12, 102, 1))
 ADDED = LAN.address(103)

@@ -15,7 +15,7 @@ from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, wait_for_pair
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 ANNA = "anna@town.example"
 STATE = "/var/lib/mailha/setup"

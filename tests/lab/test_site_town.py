@@ -73,7 +73,7 @@ def refused(lab, *answers):
     return words(result)
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_dry_run_shows_steps_and_changes_nothing(lab):
     state = "cat /etc/passwd /var/lib/dpkg/status | sha256sum; ls /etc/corosync /etc/mailha/* || :"
     before = [sh(lab, node, state) for node in lab.plan.nodes]
@@ -85,12 +85,12 @@ def test_dry_run_shows_steps_and_changes_nothing(lab):
     assert [sh(lab, node, state) for node in lab.plan.nodes] == before
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_mail_server_cannot_be_excluded(lab):
     assert "it is the mail server" in refused(lab, "machine: dovecot")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_listener_on_node_address_is_refused(lab):
     node_address = lab.plan.address("alice")
     sh(lab, "alice",
@@ -101,7 +101,7 @@ def test_listener_on_node_address_is_refused(lab):
     assert not succeeds(lab, "bob", "id vmail")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_missing_resource_agent_is_refused(lab):
     agent = "/usr/lib/ocf/resource.d/heartbeat/Filesystem"
     sh(lab, "bob", f"mv {agent} /root")
@@ -110,7 +110,7 @@ def test_missing_resource_agent_is_refused(lab):
     assert f"{agent} does not exist on bob" in output and not succeeds(lab, "bob", "id vmail")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_version_unavailable_on_standby_is_refused(lab):
     sh(lab, "alice", "sed -i '/^Package: opendkim$/,/^Version/ s/^Version: .*/&+own/' "
        "/var/lib/dpkg/status")
@@ -119,7 +119,7 @@ def test_version_unavailable_on_standby_is_refused(lab):
     assert "opendkim" in output and not succeeds(lab, "bob", "id vmail")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_closed_firewall_on_standby_rolls_back(lab):
     sh(lab, "bob", f"{INSTALL} nftables")
     sh(lab, "bob", "nft add table inet own; "
@@ -131,7 +131,7 @@ def test_closed_firewall_on_standby_rolls_back(lab):
     assert "The single server is running on alice as before" in output
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_filter_that_fails_on_standby_rolls_back(lab):
     drop_in = "/run/systemd/system/postsrsd.service.d"
     sh(lab, "bob", f"mkdir -p {drop_in}; printf '[Service]\\nExecStartPre=/bin/false\\n' "
@@ -141,7 +141,7 @@ def test_filter_that_fails_on_standby_rolls_back(lab):
     assert "postsrsd.service has failed on bob" in output
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_mail_outside_the_moved_directories_rolls_back(lab):
     """Logs do not move, and the mail of this user is in /var/log."""
     sh(lab, "alice", "install -d -o vmail /var/log/odd; "
@@ -224,14 +224,14 @@ def test_switchover_returns_the_site_to_the_fenced_node(lab):
     assert subjects(lab, ANNA) == ["after", "back", "old"]
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_jobs_run_only_on_active_node(lab, pair):
     wait_for("the job", lambda: succeeds(lab, "bob", "grep bob /var/lib/notices/job"))
     sh(lab, "alice", "systemctl start cron redis-server notices")
     assert not succeeds(lab, "alice", "systemctl is-active cron redis-server notices")
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_broken_service_is_reported_and_allows_switchover(lab, pair):
     sh(lab, "bob", "chmod 644 /opt/notices/run; systemctl kill notices")
     wait_for("the finding", lambda: "notices.service" in check(lab, "bob").stdout)
@@ -241,7 +241,7 @@ def test_broken_service_is_reported_and_allows_switchover(lab, pair):
     wait_for("the service", lambda: succeeds(lab, "alice", "curl -s localhost:8080"))
 
 
-@pytest.mark.matrix
+@pytest.mark.release
 def test_shutdown_of_active_node_is_a_switchover(lab, pair):
     """systemd delays each stop job until Pacemaker has exited, and Pacemaker waits for them."""
     assert active(lab) == "alice"

@@ -24,7 +24,7 @@ from sync_nodes import APP, SyncNodes
 from twonode.pair import Pair
 from waiting import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 # <linux/fs.h>
 FS_IOC_GETFLAGS = 0x80086601

@@ -11,7 +11,7 @@ from test_journey_previous import ANNA, PREVIOUS_RELEASE
 from twonode import package
 from whole_sites import sh
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 OFFER = r"""mkdir /var/cache/offer; cd /var/cache/offer; mv /root/new.deb .
 { dpkg-deb --field new.deb; echo 'Filename: ./new.deb'; stat -c 'Size: %s' new.deb

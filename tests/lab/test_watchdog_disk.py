@@ -7,7 +7,7 @@ import pytest
 import watchdog_pair
 from waiting import wait_for
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture(scope="module")

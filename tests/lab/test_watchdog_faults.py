@@ -13,7 +13,7 @@ from watchdog_pair import ISOLATED, SPLIT, at, lab, on, run_steps, signal, stall
 
 from failover.watchdogs import WITNESS
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 DETECTION, FENCING = 3.6, 20
 """Seconds: token + consensus, and stonith-watchdog-timeout."""

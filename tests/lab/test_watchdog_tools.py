@@ -18,7 +18,7 @@ from failover.replication import Pairing
 from failover.watchdogs import NODES, WITNESS, WatchdogCluster
 from mailserver.dovecot import DOMAIN, PASSWORD
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.release
 
 USER = f"anna@{DOMAIN}"
 

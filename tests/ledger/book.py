@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import re
 import subprocess
 from pathlib import Path
 from typing import Iterable, List, Set, Tuple
@@ -69,6 +71,18 @@ def collect(lab: Lab) -> None:
                 add(agent_actions(_output(lab, machine, "cibadmin", "--query"), machine))
         except LabError:
             continue
+
+
+def times(lab: Lab, since: float) -> List[Tuple[float, float, str]]:
+    """Return the beginning, the end and name of the commands and steps that have ended since."""
+    calls = []
+    for machine in lab.plan.machines:
+        with contextlib.suppress(LabError):
+            text = _output(lab, machine, "cat", recorder.ENTRIES + recorder.TIMES)
+            for begin, end, name in re.findall(r"(?m)^([\d.]+) ([\d.]+) (.*)$", text):
+                if float(end) >= since:
+                    calls.append((float(begin), float(end), f"{machine}: {name}"))
+    return sorted(calls)
 
 
 def agent_actions(cib: str, node: str) -> List[str]:

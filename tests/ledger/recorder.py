@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Record what mailha has done successfully on a node.
+"""Record what mailha has done successfully on a node, and how long it took.
 
 book.install() copies this file to a node, where a .pth file makes Python call start(). Resource
 agents run without site-packages, so they never load it; Pacemaker records their actions.
@@ -9,8 +9,15 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 
 ENTRIES = "/var/log/lab-ledger"
+
+TIMES = ".times"
+"""The suffix of a second file, with the beginning, the end and the name of each timed call."""
+
+SHORTEST = 0.5
+"""Seconds. The time of a quicker call is not recorded."""
 
 INSTALLED_SUMS = "/var/lib/dpkg/info/mailha.md5sums"
 CHECKOUT_SUMS = "/usr/lib/python3/dist-packages/lab_ledger.md5sums"
@@ -54,13 +61,23 @@ def is_other_release() -> bool:
         return False
 
 
-def record(entry: str) -> None:
+def record(entry: str, suffix: str = "") -> None:
     """Append an entry. A full or read-only disk must not change what mailha does."""
     try:
-        with open(ENTRIES, "a", encoding="utf-8", errors="replace") as entries:
+        with open(ENTRIES + suffix, "a", encoding="utf-8", errors="replace") as entries:
             entries.write(f"{entry}\n")
     except OSError:
         pass
+
+
+def timed(name: str, function, *arguments):
+    """Return function(*arguments), and record its time."""
+    begin = time.time()
+    try:
+        return function(*arguments)
+    finally:
+        if time.time() - begin >= SHORTEST:
+            record(f"{begin:.2f} {time.time():.2f} {name}", TIMES)
 
 
 def wrap_commands(module) -> None:
@@ -68,7 +85,7 @@ def wrap_commands(module) -> None:
     perform = module.perform
 
     def recording(argv, *arguments):
-        code = perform(argv, *arguments)
+        code = timed(" ".join(["mailha", *argv[:2]]), perform, argv, *arguments)
         if code == 0 and not NOT_A_RUN.intersection(argv):
             record(" ".join(["command mailha", *argv[:1]]))
             record(" ".join(["command mailha", *argv[:2]]))
@@ -112,7 +129,7 @@ def wrap_steps(module) -> None:
 
         def recording(step):
             try:
-                remark = apply(step)
+                remark = timed(kind.__name__, apply, step)
             except Exception as error:
                 if type(error).__name__ == "HandedOver":
                     record_step(kind, step)

@@ -12,6 +12,9 @@ from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 
+CACHE = Path.home() / ".cache/mailha"
+"""Not in the checkout, whose owner could not remove what root has written there."""
+
 
 def unformatted():
     lines = Path(__file__).with_name("unformatted.txt").read_text().splitlines()
@@ -27,7 +30,7 @@ def formatted():
 
 def fetch_ruff():
     version = re.search(r'required-version = "(.*)"', (CHECKOUT / "pyproject.toml").read_text())[1]
-    program = Path.home() / ".cache/mailha" / f"ruff{version}"
+    program = CACHE / f"ruff{version}"
     if not program.exists():
         program.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=program.parent) as directory:

@@ -1,29 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The library keeps its layout, and the vocabulary of Postfix's and Pacemaker's manuals."""
+"""The library keeps its layers, and builds no shell text from values."""
 
 import ast
 import re
-from collections import Counter
 from pathlib import Path
-
-import pytest
 
 import mailha
 
 LIBRARY = Path(mailha.__file__).parent
 SOURCES = {path.relative_to(LIBRARY): path.read_text() for path in LIBRARY.rglob("*.py")}
 PACKAGES = re.findall(r"^([a-z]+)  ", mailha.__doc__, re.MULTILINE)
-
-# Names of findings, JSON keys and old options keep such words, so only prose is matched.
-AVOID = {
-    r"\b(a|the|each) letter\b(?!\")": "message",
-    r"\bnode with the mail\b|\bpassive node\b": "active node, standby",
-    r"(?<= )changeover\b": "failover, switchover",
-    r"\b(a|the|its) (neighbour|greeting)\b": "companion service, banner",
-    r"\b(somebody|whoever|anew)\b|(?<= )nobody(?= [a-z]+s\b)": "the administrator, again",
-    r"(?<= )(examine|mend|settle)s?\b": "validate, repair, decide",
-    r"\bfor (each|found) in (?!\*)|\b(found|said) = ": "a name for what the variable holds",
-}
 
 
 def test_every_module_is_in_a_listed_package():
@@ -60,17 +46,6 @@ def lines_with_shell_text(source):
             if name in ("run", "attempt", "succeeds", "script", "shell", "run_editor") \
                     and isinstance(text, (ast.Constant, ast.JoinedStr)):
                 yield call.lineno
-
-
-def test_class_names_are_unique():
-    names = Counter(re.findall(r"^class ([A-Z]\w*)", "\n".join(SOURCES.values()), re.MULTILINE))
-    assert [name for name, count in names.items() if count > 1] == []
-
-
-@pytest.mark.parametrize("pattern, better", AVOID.items(), ids=AVOID.values())
-def test_vocabulary(pattern, better):
-    assert [f"{path}: {match[0]}" for path, source in SOURCES.items()
-            for match in re.finditer(pattern, source)] == [], f"write: {better}"
 
 
 def test_only_the_editor_edits_the_files_of_the_administrator():

@@ -276,5 +276,10 @@ def test_unknown_part_is_reported() -> None:
     result = subprocess.run([str(FRAGMENT.parents[1] / "tests/run"), "unti"], timeout=LIMIT,
                             stderr=subprocess.PIPE, encoding="utf-8")
     assert result.returncode == 2
-    assert result.stderr == ("tests/run: unknown part unti; use all, unit, lint, contract, lab, "
-                             "journey, chaos, tools, matrix or kernels\n")
+    assert result.stderr.startswith("tests/run: unknown part unti; 'tests/run --help' lists")
+
+
+def test_slow_installation_is_not_silent(host: Host) -> None:
+    host.apt(f"until grep -q still {host.directory}/said; do :; done")
+    assert host.run(f"PROGRESS_INTERVAL=0.1; fetch x 2>{host.directory}/said").returncode == 0
+    assert "lab/demo: apt-get is still working\n" in (host.directory / "said").read_text()

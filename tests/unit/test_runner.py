@@ -1,25 +1,21 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The runner of tests/run counts a test as passed only if it ran and succeeded."""
+"""tests/run counts only tests that have succeeded, shows its progress, and resumes a release."""
 
-from __future__ import annotations
-
+import os
 import re
 import shutil
 import signal
 import subprocess
 import sys
-import threading
 import time
-from pathlib import Path
-from typing import Set
 
 import pytest
-import runner
+
+from runner import job, parts
+from runner.job import CHECKOUT, Capacity, Job
+from runner.run import Run
 
 EVERY_KIND = """
-import os
-import pytest
-
 def test_good(): pass
 def test_bad(): assert 1 == 2, "one is not two"
 def test_skipped(): pytest.skip("no reason")
@@ -35,174 +31,229 @@ def breaking():
 def test_that_ends_badly(breaking): pass
 """
 
-
-def test_only_a_successful_test_counts_as_passed(
-        tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    files = {"every": EVERY_KIND, "dying": "import os\ndef test_dying(): os._exit(3)\n",
-             "broken": "import a_module_that_is_not_there\n",
-             "skipping": "import pytest\npytest.skip('not today', allow_module_level=True)\n"}
-    for name, text in files.items():
-        (tmp_path / f"test_{name}.py").write_text(text)
-    run = runner.Run()
-    run.all([runner.Job([str(tmp_path / f"test_{name}.py")]) for name in files], 2 * runner.CORE)
-    assert not run.conclude()
-    output = capfd.readouterr().out
-    assert output.splitlines()[-1] == "1 passed, 8 failed"
-    for words in ("test_bad: failure: AssertionError: one is not two",
-                  "test_skipped: skipped: no reason", "test_expected_to_fail: skipped",
-                  "test_with_a_broken_fixture: error", "test_that_ends_badly: error",
-                  "test_dying.py: exited with 3", "test_broken: error: collection failure",
-                  "test_skipping: skipped"):
-        assert re.search(f"^FAILED .*{re.escape(words)}", output, re.MULTILINE), words
-
-
-def test_summary_ends_with_omitted_parts_and_totals(
-        monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:
-    monkeypatch.setenv("LEFT_OUT", "lab is left out")
-    assert not runner.Run().conclude()      # without any test
-    assert capfd.readouterr().out.endswith("\nlab is left out\n0 passed, 0 failed\n")
-
-
-def test_interrupted_test_runs_its_teardown(tmp_path: Path) -> None:
-    (tmp_path / "test_one.py").write_text(
-        "import time\nfrom pathlib import Path\nimport pytest\n@pytest.fixture\ndef laboratory():\n"
-        f"    up = Path({str(tmp_path / 'up')!r})\n    up.touch()\n    yield\n    up.unlink()\n"
-        "def test_one(laboratory): time.sleep(1000)\n")
-    script = ("import runner, sys\nrunner.waiting = lambda *options: [runner.Job(sys.argv[1:])]\n"
-              "sys.exit(runner.main(['anywhere']))")
-    with subprocess.Popen([sys.executable, "-c", script, str(tmp_path / "test_one.py")],
-                          cwd=runner.CHECKOUT / "tests", stdout=subprocess.PIPE,
-                          encoding="utf-8") as running:
-        deadline = time.monotonic() + 60
-        while not (tmp_path / "up").exists():
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
-        running.send_signal(signal.SIGTERM)
-        output, _ = running.communicate(timeout=60)
-    assert running.returncode == 1 and "\n0 passed, " in output, output
-    assert not (tmp_path / "up").exists()
-
-
-@pytest.mark.parametrize("cores, mebibytes, number", [
-    (2, 24000, 5), (1, 24000, 2), (16, 6000, 6), (2, 3100, 3), (2, 500, 2)])
-def test_parallel_jobs_depend_on_cores_and_memory(
-        cores: int, mebibytes: int, number: int) -> None:
-    assert runner.capacity(cores, mebibytes) // runner.ORDINARY_LOAD == number
-
-
-def test_file_gets_no_job_only_if_its_tests_have_other_marks(tmp_path, monkeypatch):
-    monkeypatch.setattr(runner, "CHECKOUT", tmp_path)
-    shutil.copy(Path(runner.__file__).parents[1] / "setup.cfg", tmp_path)
-    folder = tmp_path / "some"
-    folder.mkdir()
-    (folder / "test_quick.py").write_text("def test_it(): pass")
-    (folder / "test_slow.py").write_text("import pytest\n@pytest.mark.slow\ndef test_it(): pass")
-    (folder / "test_skip.py").write_text("import pytest\npytest.importorskip('missing')")
-    assert sorted(runner.files_with_marks("some", "not slow", runner.USUAL)) == [
-        "some/test_quick.py", "some/test_skip.py"]
-    (folder / "test_broken.py").write_text("import missing")
-    assert "some/test_broken.py" in runner.files_with_marks("some", "not slow", runner.USUAL)
-
-
+RELEASE = "pytestmark = pytest.mark.release\n"
+PASSES = "def test_it(): pass"
+NEEDS_FIX = "def test_it(): assert Path('fixed').exists()"
+HANGS = """
 @pytest.fixture
-def all_files(monkeypatch):
-    monkeypatch.setattr(runner, "files_with_marks", lambda folder, *_: runner.files(folder))
+def lab():
+    Path("up").touch()
+    yield
+    Path("up").unlink()
+def test_it(lab):
+    Path("hanging").touch()
+    Path("fixed").exists() or signal.pause()
+"""
 
-
-def test_run_does_not_end_with_a_long_file_that_runs_alone(all_files) -> None:
-    first = runner.longest_first(runner.waiting("matrix", runner.USUAL))[:len(runner.LONGEST)]
-    assert {Path(job.arguments[-1]).name for job in first} == set(runner.LONGEST)
-
-
-def test_each_file_runs_once_and_shared_labs_are_grouped(all_files) -> None:
-    groups = [set(job.arguments[2:]) for job in runner.waiting("lab", "bookworm")]
-    assert set().union(*groups) == set(runner.files("tests/lab"))
-    assert sum(map(len, groups)) == len(runner.files("tests/lab"))
-
-    def sharing(start: str) -> Set[str]:
-        return {file for file in runner.files("tests/lab") if Path(file).name.startswith(start)}
-
-    assert sharing("test_cluster_") in groups and sharing("test_agent_") in groups
-
-
-STAGES = """
+# The runner, in a checkout that needs no image.
+RUNNER = """
+import sys
 from pathlib import Path
-import pytest
-pytestmark = pytest.mark.journey
-def test_setup(): pass
-def test_switchover():
-    with Path(__file__).with_name("attempts").open("a") as attempts:
-        attempts.write("x")
-    assert False
-def test_undo(): pass
+from runner import job, run
+job.CHECKOUT, run.LONGEST_SILENCE = Path.cwd(), 0.5
+from runner import __main__ as program
+program.build_images = lambda run, jobs: None
+program.evidence.PLACE = Path.cwd()
+program.Capacity.of_this_machine = lambda: job.Capacity(2, 24000)
+sys.exit(program.main(sys.argv[1:]))
 """
 
 
-def test_journey_ends_at_the_failed_stage_and_does_not_repeat_it(
-        tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    (tmp_path / "test_stages.py").write_text(STAGES)
-    options = runner.journey("dovecot").arguments[:-1]
-    run = runner.Run()
-    run.job(runner.Job([*options, str(tmp_path / "test_stages.py")]))
-    assert not run.conclude() and (tmp_path / "attempts").read_text() == "x"
-    output = capfd.readouterr().out
-    assert re.search(r"(?m)^FAILED \S*test_stages::test_switchover", output)
-    assert re.search(r"Slowest tests:\n(.* s  \S*test_stages::test_\w+\n){2}\n", output)
-    assert output.endswith("\n1 passed, 1 failed\n")
+class Checkout:
+    """A checkout with a few tiny tests."""
+
+    def __init__(self, path):
+        self.path = path
+        shutil.copy(CHECKOUT / "setup.cfg", path)
+        for folder in ("lab", "contract"):
+            (path / "tests" / folder).mkdir(parents=True)
+
+    def add(self, **files):
+        for name, text in files.items():
+            head = "import os, signal, time, pytest\nfrom pathlib import Path\n"
+            (self.path / f"tests/lab/test_{name}.py").write_text(head + text)
+
+    def commit(self):
+        git = ["git", "-C", self.path, "-c", "user.name=test", "-c", "user.email=test@example.org"]
+        for command in (
+            ["init", "-q"],
+            ["commit", "-qm", "test", "--allow-empty", "--no-gpg-sign"],
+        ):
+            subprocess.run([*git, *command], check=True)
+        return subprocess.check_output([*git, "rev-parse", "--short", "HEAD"], text=True).strip()
+
+    def start(self, *arguments):
+        environment = {**os.environ, **job.ENVIRONMENT, "LAB_SUITE": "bookworm"}
+        environment.update(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_PLUGINS="pytest_timeout")
+        return subprocess.Popen(
+            [sys.executable, "-c", RUNNER, *arguments],
+            cwd=self.path,
+            env=environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def run(self, *arguments, code):
+        with self.start(*arguments) as runner:
+            output = runner.communicate(timeout=600)[0]
+        assert runner.returncode == code, output
+        return output
+
+    def table(self, name):
+        return [line.split("\t") for line in (self.path / name).read_text().splitlines()]
+
+    def last_tests(self):
+        """Return the Debian release and the short name of each test of the last run."""
+        rows = self.table("durations.tsv")[1:]
+        return sorted(f"{row[3]} {row[4].removeprefix('tests/lab/test_')}" for row in rows)
 
 
-def test_only_all_leaves_out_the_slow_stages_of_a_journey(tmp_path, monkeypatch):
-    folder = tmp_path / "tests/lab"
-    folder.mkdir(parents=True)
-    (tmp_path / "tests/contract").mkdir()
-    shutil.copy(runner.CHECKOUT / "setup.cfg", tmp_path)
-    (folder / "test_journey_some.py").write_text(
-        "import pytest\npytestmark = pytest.mark.journey\ndef test_setup(): pass\n"
-        "@pytest.mark.slow\ndef test_variant(): pass\n")
-    monkeypatch.setattr(runner, "CHECKOUT", tmp_path)
-    monkeypatch.setattr(runner.image, "ensure", lambda *arguments: None)
-    monkeypatch.setattr(runner.image, "SUITES", [runner.USUAL])
-
-    def stages(parts, journeys):
-        run = runner.Run()
-        runner.run_parts(parts, journeys, str(tmp_path), run)
-        return [name.rpartition("::")[2] for name in run.passed]
-
-    assert stages(["all"], ["some"]) == ["test_setup"]
-    assert stages([], ["some"]) == stages(["matrix"], []) == ["test_setup", "test_variant"]
+@pytest.fixture
+def checkout(tmp_path):
+    return Checkout(tmp_path)
 
 
-@pytest.mark.parametrize("names", [("drbd", "drbd", "cyrus"),
-                                   ("drbd", "dovecot", "previous", "cyrus"),
-                                   ("dovecot", "previous", "watchdog", "cyrus")])
-def test_last_journey_waits_for_room_on_two_cores(monkeypatch, names):
-    run, events = runner.Run(), []
-    *first, last = map(runner.journey, names)
-    together = threading.Barrier(len(first), timeout=60)
-
-    def job(started):
-        events.append(started)
-        if started != last:
-            together.wait()
-            subprocess.run([sys.executable, "-c", "pass"])
-            events.append("end")
-
-    monkeypatch.setattr(run, "job", job)
-    run.all([*first, last], runner.capacity(2, 24000))
-    assert not run.failed and events.index(last) > events.index("end")
-
-
-def test_help_names_every_journey() -> None:
-    text = subprocess.check_output([runner.CHECKOUT / "tests/run", "--help"], text=True)
-    assert [name for name in runner.journey_names() if name not in text] == []
-
-
-def test_unknown_journey_is_reported(capfd: pytest.CaptureFixture[str]) -> None:
-    assert runner.main(["journey", "dovcot"]) == 2
-    assert "unknown journey dovcot; use one of bluemind, cyrus," in capfd.readouterr().err
+@pytest.mark.extended
+def test_only_a_successful_test_counts_as_passed(checkout):
+    checkout.add(
+        journey_short=PASSES,
+        every=EVERY_KIND,
+        dying="def test_dying(): os._exit(3)",
+        broken="import a_module_that_is_not_there",
+        skipping="pytest.skip('not today', allow_module_level=True)",
+    )
+    output = checkout.run("lab", code=1)
+    assert output.endswith("\n2 passed, 8 failed\n")
+    for pattern in (
+        "test_bad .*AssertionError: one is not two",
+        "test_skipped .*no reason",
+        "test_expected_to_fail .*skipped",
+        "test_with_a_broken_fixture .*setup failed: ValueError: broken fixture",
+        "test_that_ends_badly .*teardown failed: ValueError: broken end",
+        "test_dying.py .*exited with 3",
+        "test_broken.py .*a_module_that_is_not_there",
+        "test_skipping.py .*not today",
+    ):
+        assert re.search(f"(?m)^FAILED .*{pattern}", output), pattern
 
 
-@pytest.mark.parametrize("name", runner.journey_names())
-def test_journey_ends_by_reading_back_every_message(name: str) -> None:
-    source = (runner.CHECKOUT / runner.journey(name).arguments[-1]).read_text()
+def test_run_without_any_test_fails_and_names_what_was_left_out(checkout, monkeypatch):
+    monkeypatch.setenv("LEFT_OUT", "lab is left out")
+    output = checkout.run("journey", code=1)
+    assert re.search(r"\nlab is left out\nThe run took .*\n0 passed, 0 failed\n$", output)
+
+
+@pytest.mark.extended
+def test_journey_ends_at_the_failed_stage_and_records_the_cpu_time(checkout):
+    busy = "def test_busy():\n end = time.process_time() + 0.2\n while time.process_time() < end: 0"
+    checkout.add(journey_some=f"{busy}\n{NEEDS_FIX}\ndef test_undo(): pass")
+    assert checkout.run("journey", "some", code=1).endswith("\n1 passed, 1 failed\n")
+    assert float(checkout.table("durations.tsv")[1][1]) >= 0.2
+
+
+@pytest.mark.extended
+def test_interrupted_release_repeats_only_failed_unfinished_and_named_files(checkout):
+    checkout.add(
+        cluster_good=RELEASE + PASSES, cluster_bad=RELEASE + NEEDS_FIX, slow=RELEASE + HANGS
+    )
+    first = checkout.commit()
+    with checkout.start("release") as runner:
+        for line in runner.stdout:  # it is not silent while a test hangs
+            if "running lab/slow; 0 jobs wait" in line and (checkout.path / "hanging").exists():
+                break
+        runner.send_signal(signal.SIGTERM)
+        output = runner.stdout.read()
+    assert runner.returncode == 1 and "files without a verdict: 1" in output, output
+    assert not (checkout.path / "up").exists(), "the lab was not removed"
+
+    with (checkout.path / "release-verdicts.tsv").open("a") as record:
+        record.write("passed\tcut off by a crash of the host")
+    (checkout.path / "fixed").touch()
+    second = checkout.commit()
+    output = checkout.run("release", code=0)
+    assert checkout.last_tests() == [
+        "bookworm cluster_bad.py::test_it",
+        "bookworm slow.py::test_it",
+    ]
+    assert f"{first} (another commit): 1" in output and f"{second} (this commit): 2" in output
+    assert checkout.run("release", code=0).endswith("\n0 passed, 0 failed\n")
+
+    (checkout.path / "fixed").unlink()
+    output = checkout.run("release", "tests/lab/test_cluster_bad.py", code=1)
+    assert checkout.last_tests() == ["bookworm cluster_bad.py::test_it"]
+    assert f"failed on {second}: tests/lab/test_cluster_bad.py" in output
+
+
+@pytest.mark.extended
+def test_release_runs_a_file_whole_and_its_variants_on_one_debian(checkout):
+    variant = "\n@pytest.mark.release\ndef test_variant(): pass"
+    checkout.add(
+        journey_short=PASSES, some=f"pytestmark = pytest.mark.each_debian\n{PASSES}{variant}"
+    )
+    checkout.run("lab", code=0)
+    assert checkout.last_tests() == [
+        "bookworm journey_short.py::test_it",
+        "bookworm some.py::test_it",
+    ]
+    checkout.run("matrix", code=0)
+    assert checkout.last_tests() == [
+        "bookworm some.py::test_it",
+        "bookworm some.py::test_variant",
+        "bullseye some.py::test_it",
+        "trixie some.py::test_it",
+    ]
+
+
+@pytest.mark.parametrize(
+    "cores, mebibytes, load, number",
+    [
+        (2, 24000, job.ORDINARY_LOAD, 5),
+        (1, 24000, job.ORDINARY_LOAD, 2),
+        (16, 64000, job.ORDINARY_LOAD, 6),
+        (2, 3100, job.ORDINARY_LOAD, 3),
+        (2, 500, job.ORDINARY_LOAD, 1),
+        (2, 24000, job.PAIR_LOAD, 3),
+        (2, 24000, job.EMULATED_LOAD, 2),
+    ],
+)
+def test_jobs_at_a_time_depend_on_cores_and_memory_up_to_a_limit(cores, mebibytes, load, number):
+    capacity, one = Capacity(cores, mebibytes), Job("some", [], load=load)
+    assert capacity.fits([one] * number) and not capacity.fits([one] * (number + 1))
+
+
+@pytest.mark.extended
+def test_job_starts_only_when_it_fits(tmp_path):
+    (tmp_path / "test_some.py").write_text(PASSES)
+    one, times = Job("some", [str(tmp_path / "test_some.py")], load=job.EMULATED_LOAD), []
+    run = Run(Capacity(2, 24000))
+    run.all([one] * 3, lambda process: times.append((process.started, time.monotonic())))
+    starts, ends = map(sorted, zip(*times))
+    assert run.conclude() and starts[1] < ends[0] < starts[2]
+
+
+def test_each_name_in_the_tables_matches_a_file():
+    for name in (*parts.LONGEST, *parts.TOOLS, *parts.ONE_LAB, *parts.JOURNEY_SUITES):
+        assert list(CHECKOUT.glob(f"tests/lab/test_{name}.py")), name
+    for name in (*parts.QUICK_CONTRACT, *parts.ANYWHERE):
+        assert (CHECKOUT / f"tests/contract/test_{name}.py").exists()
+
+
+def test_help_and_workflow_name_every_journey():
+    text = subprocess.check_output([CHECKOUT / "tests/run", "--help"], text=True)
+    assert [name for name in parts.journey_names() if name not in text] == []
+    workflow = (CHECKOUT / ".github/workflows/tests.yml").read_text()
+    # The part "lab" runs the short one.
+    hosted = [*re.findall(r"- journey (\w+)", workflow), parts.QUICK_JOURNEY]
+    assert sorted(hosted) == parts.journey_names()
+
+
+def test_unknown_journey_is_reported(checkout):
+    checkout.add(journey_dovecot=PASSES)
+    assert "unknown journey dovcot; use one of dovecot" in checkout.run("journey", "dovcot", code=2)
+
+
+@pytest.mark.parametrize("name", parts.journey_names())
+def test_journey_ends_by_reading_back_every_message(name):
+    source = (CHECKOUT / f"tests/lab/test_journey_{name}.py").read_text()
     assert "traffic.require_all()" in source.rpartition("\ndef test_")[2]

@@ -1,16 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` with Exim and Courier, system users, and their mail in /home."""
+"""The journey of a site with Exim and Courier, system users, and their mail in /home."""
 
 from __future__ import annotations
 
 import pytest
 
 from bare_machines import drill, log_in, message_arrives, set_up_unattended
+from journeys import messages_to
 from mailserver.sites import FOR_SCHOOL, PASSWORD, SCHOOL
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
-
-pytestmark = pytest.mark.matrix     # test_site_town covers a whole site
 
 ADMINISTRATOR = """
 adduser --quiet --disabled-password --gecos '' admin; adduser --quiet admin sudo
@@ -28,9 +27,19 @@ def lab(image):
         yield lab
 
 
+@pytest.fixture(scope="module")
+def traffic(lab):
+    with messages_to(lab, "anna@town.example", "anna", PASSWORD) as sent:
+        yield sent
+
+
 def logs_in(lab, node):
-    return succeeds(lab, "alice", "ssh -i /root/admin -o BatchMode=yes -o StrictHostKeyChecking=no "
-                    f"-o UserKnownHostsFile=/dev/null admin@{node} true")
+    return succeeds(
+        lab,
+        "alice",
+        "ssh -i /root/admin -o BatchMode=yes -o StrictHostKeyChecking=no "
+        f"-o UserKnownHostsFile=/dev/null admin@{node} true",
+    )
 
 
 def test_setup_reports_limits_of_generic_protection(lab):
@@ -50,10 +59,14 @@ def test_local_mail_of_standby_is_delivered(lab):
     wait_for("the message", lambda: "a disk is failing" in subjects(lab, "anna"))
 
 
-def test_new_users_passwords_and_the_queue_survive_a_power_cut(lab):
-    sh(lab, "alice", "adduser --quiet --disabled-password --gecos '' carl; "
-       f"runuser -u carl maildirmake /home/carl/Maildir; echo carl:{PASSWORD} | chpasswd; "
-       "echo bert:changed | chpasswd; sync")
+def test_new_users_passwords_and_the_queue_survive_a_power_cut(lab, traffic):
+    sh(
+        lab,
+        "alice",
+        "adduser --quiet --disabled-password --gecos '' carl; "
+        f"runuser -u carl maildirmake /home/carl/Maildir; echo carl:{PASSWORD} | chpasswd; "
+        "echo bert:changed | chpasswd; sync",
+    )
     wait_for("the new user on the standby", lambda: succeeds(lab, "bob", "id carl"))
     drill(lab, "anna", PASSWORD, "--mail-to", "anna@town.example")
     message_arrives(lab, "welcome", "carl@town.example", "carl", PASSWORD)
@@ -73,3 +86,7 @@ def test_shell_in_home_does_not_block_switchover(lab):
     switchover(lab, "mail", "alice")
     assert subjects(lab, "carl") == ["welcome"]
     assert lab.online("alice") == {"alice", "bob"}
+
+
+def test_no_acknowledged_message_is_lost(traffic):
+    traffic.require_all()

@@ -1,0 +1,42 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The journey of `tests/run`: a small site with Postfix and Dovecot, a power cut, a switchover."""
+
+import pytest
+
+from bare_machines import set_up_unattended
+from journeys import healthy, messages_to, switch_over
+from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
+from twonode.chassislog import IPMI
+from whole_sites import site, words
+
+ANNA = "anna@shop.example"
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with site("js", FOR_TOWN, SHOP) as lab:
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def traffic(lab):
+    with messages_to(lab, ANNA, ANNA, PASSWORD, per_second=2) as sent:
+        yield sent
+
+
+def test_setup_pairs_the_server_with_an_empty_machine(lab):
+    result = set_up_unattended(lab)
+    assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in words(result)
+
+
+def test_standby_fences_and_takes_over_after_a_power_cut(lab, traffic):
+    traffic.cut_power(lab, "alice")
+    assert (IPMI, "power on") in [(entry.who, entry.what) for entry in lab.chassis_log("alice")]
+
+
+def test_switchover_returns_the_site_to_the_fenced_node(lab, traffic):
+    switch_over(lab, traffic, healthy(lab))
+
+
+def test_no_acknowledged_message_is_lost(traffic):
+    traffic.require_all()

@@ -1,0 +1,260 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The jobs of each size and part of `tests/run`. setup.cfg explains the markers."""
+
+from __future__ import annotations
+
+import fnmatch
+import os
+import subprocess
+from pathlib import Path
+from typing import Callable, Sequence
+
+from runner import job
+from runner.job import CHECKOUT, Job
+from twonode import image
+
+USUAL = os.environ.get("LAB_SUITE", "bookworm")
+"""The Debian release of the machines, apart from JOURNEY_SUITES and the marker each_debian."""
+
+QUICK = "not (extended or release)"
+ALL = "not release"
+"""The tests of `tests/run` and of `tests/run all`, as options of `pytest -m`."""
+
+QUICK_JOURNEY = "short"
+
+QUICK_CONTRACT = ("agents", "fence_agents", "fence_ipmi", "agent_process", "executables")
+"""The files of tests/contract that `tests/run` has time for."""
+
+ANYWHERE = (
+    "sync_sending",
+    "sync_commands",
+    "login_text",
+    "fence_process",
+    "agent_process",
+    "executables",
+)
+"""The files of tests/contract that run in a container without rights."""
+
+KERNELS = ("kernels*", "journey_drbd")
+"""The files whose machines are emulated, and run kernels of their own."""
+
+TOOLS = ("lab", "lab_*", "demo", "*_standin*")
+"""The files that test the lab itself, and its stand-ins."""
+
+ONE_LAB = ("agent_*", "cluster_*")
+"""The files of tests/lab that match one of these share a lab, and therefore a pytest process."""
+
+LONGEST = (
+    *KERNELS,
+    "journey_dovecot",
+    "journey_watchdog",
+    "site_power_cuts",
+    "journey_*",
+    "site_town",
+    "watchdog_*",
+)
+"""These files start first and in this order, so that none of them runs alone at the end."""
+
+JOURNEY_SUITES = {"journey_dovecot": "trixie"}
+"""The journeys that run on another Debian than the usual one, except in `release`."""
+
+UNIT_JOBS = 3
+"""More jobs than cores, because some tests wait. But each job costs the time for all imports."""
+
+UNUSED_PLUGINS = ("logging", "warnings", "faulthandler", "threadexception", "unraisableexception")
+
+UNIT_OPTIONS = ["--assert=plain", "--showlocals", "--capture=no"]
+"""Options that save time. Assertion rewriting takes a fifth of the first run.
+
+A failed test shows its local variables instead; `pytest FILE` shows the details. UNUSED_PLUGINS and
+the output capture cost time for each of thousands of tests, and change no result.
+"""
+
+
+class CannotSelect(Exception):
+    """The command line names tests that do not exist, or that pytest cannot read."""
+
+
+def lint() -> list[Job]:
+    return [
+        Job("types", ["tests/lint"], ["-k", "mypy"]),
+        Job("style", ["tests/lint"], ["-k", "not mypy"]),
+    ]
+
+
+def unit(marks: str = ALL) -> list[Job]:
+    options = ["-m", marks, *UNIT_OPTIONS, *(f"-pno:{name}" for name in UNUSED_PLUGINS)]
+    # The files are distributed by size, so that the jobs take about the same time.
+    files = _files("tests/unit")
+    jobs = []
+    for number in range(UNIT_JOBS):
+        name = f"unit {number + 1}"
+        jobs.append(Job(name, files[number::UNIT_JOBS], options, in_memory=True))
+    return jobs
+
+
+def contract() -> list[Job]:
+    return _jobs(_selected("tests/contract", ALL), ["-m", ALL])
+
+
+def lab() -> list[Job]:
+    """Return the jobs of tests/lab in `all`, without the journeys."""
+    files = [file for file in _selected("tests/lab", ALL) if not _is_journey(file)]
+    return _jobs(files, ["-m", ALL])
+
+
+def journey_names() -> list[str]:
+    files = filter(_is_journey, _files("tests/lab"))
+    return sorted(_subject(file).removeprefix("journey_") for file in files)
+
+
+def journeys(names: Sequence[str]) -> list[Job]:
+    """Return the jobs of whole journeys. Raises CannotSelect."""
+    for name in names:
+        if name not in journey_names():
+            raise CannotSelect(f"unknown journey {name}; use one of {', '.join(journey_names())}")
+    return _jobs([f"tests/lab/test_journey_{name}.py" for name in names], [])
+
+
+def quick() -> list[Job]:
+    files = [f"tests/contract/test_{subject}.py" for subject in QUICK_CONTRACT]
+    return [*journeys([QUICK_JOURNEY]), *_jobs(files, ["-m", QUICK]), *unit(QUICK)]
+
+
+def anywhere() -> list[Job]:
+    """Return the jobs that take the place of quick() in a container without rights."""
+    jobs = unit(QUICK)
+    for subject in ANYWHERE:
+        jobs.append(
+            Job(f"contract/{subject}", [f"tests/contract/test_{subject}.py"], ["-m", QUICK])
+        )
+    return jobs
+
+
+def everything() -> list[Job]:
+    """Return the jobs of `all`. The short ones fill the end."""
+    return [*_jobs(_selected("tests/lab", ALL), ["-m", ALL]), *lint(), *unit(), *contract()]
+
+
+def release() -> list[Job]:
+    """Return the jobs of `release`.
+
+    A file with a test that `all` leaves out runs whole, because its tests may build on each other.
+    """
+    jobs = []
+    for folder in ("tests/lab", "tests/contract"):
+        jobs += _jobs(_selected(folder, "release"), [], USUAL)
+        files = _selected(folder, "each_debian")
+        for suite in image.SUITES:
+            if suite != USUAL:
+                jobs += _jobs(files, ["--no-variants"], suite)
+    return jobs
+
+
+def named(jobs: Sequence[Job], names: Sequence[str]) -> list[Job]:
+    """Return the jobs for some files, given by path or by name. Raises CannotSelect."""
+    for name in names:
+        if not _only(jobs, lambda file: _is_named(file, name)):
+            raise CannotSelect(f"{name} has no test that is marked release or each_debian")
+    return _only(jobs, lambda file: any(_is_named(file, name) for name in names))
+
+
+PARTS: dict[str, Callable[[], list[Job]]] = {
+    "kernels": lambda: _only(release(), lambda file: _matches(file, KERNELS)),
+    "matrix": lambda: _only(release(), lambda file: not _matches(file, KERNELS)),
+    "tools": lambda: _jobs([file for file in _files("tests/lab") if _matches(file, TOOLS)], []),
+    "all": everything,
+    "quick": quick,
+    "lab": lambda: [*journeys([QUICK_JOURNEY]), *lab()],
+    "check": lambda: [*lint(), *unit(QUICK)],
+    "lint": lint,
+    "unit": unit,
+    "contract": contract,
+    "anywhere": anywhere,
+}
+"""The parts in the order in which they start."""
+
+
+def _jobs(files: Sequence[str], options: Sequence[str], suite: str = "") -> list[Job]:
+    """Return the jobs for files that need machines, the longest first."""
+    groups: dict[str, list[str]] = {}
+    for file in files:
+        folder, subject = Path(file).parent.name, _subject(file)
+        for pattern in ONE_LAB:
+            if folder == "lab" and _matches(file, [pattern]):
+                subject = pattern
+        groups.setdefault(f"{folder}/{subject}", []).append(file)
+    jobs = [_job(name, group, options, suite) for name, group in groups.items()]
+    return sorted(jobs, key=_rank)
+
+
+def _job(name: str, files: Sequence[str], options: Sequence[str], suite: str) -> Job:
+    first = files[0]
+    suite = suite or os.environ.get("LAB_SUITE") or JOURNEY_SUITES.get(_subject(first), USUAL)
+    if suite != USUAL:
+        name += f" on {suite}"
+    if _is_journey(first):
+        options = [*options, "--exitfirst"]  # the later stages build on the one that has failed
+    load = job.ORDINARY_LOAD
+    if _matches(first, KERNELS):
+        load = job.EMULATED_LOAD
+    elif first.startswith("tests/lab/"):
+        load = job.PAIR_LOAD
+    return Job(name, files, options, suite, load=load, verbose=_is_journey(first))
+
+
+def _rank(candidate: Job) -> tuple[int, int]:
+    """Return a key that sorts the jobs of LONGEST first, and then the largest files."""
+    places = (place for place, name in enumerate(LONGEST) if _matches(candidate.files[0], [name]))
+    return next(places, len(LONGEST)), -sum(map(_size, candidate.files))
+
+
+def _only(jobs: Sequence[Job], is_wanted: Callable[[str], bool]) -> list[Job]:
+    reduced = [whole._replace(files=list(filter(is_wanted, whole.files))) for whole in jobs]
+    return [candidate for candidate in reduced if candidate.files]
+
+
+def _selected(folder: str, marks: str) -> list[str]:
+    """Return the files of a folder in which the marks select a test.
+
+    One process for all files is faster than a job for each file that then finds nothing to run.
+    """
+    listing = subprocess.run(
+        [*job.PYTEST, "--collect-only", "--assert=plain", "-m", marks, folder],
+        cwd=CHECKOUT,
+        env={**os.environ, **job.ENVIRONMENT},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+    )
+    if listing.returncode not in (0, job.NO_TESTS, job.COLLECTION_FAILED):
+        raise CannotSelect(f"pytest cannot read {folder}:\n{listing.stdout}{listing.stderr}")
+    # The listing also names a broken or skipped file, whose job then reports that.
+    return [file for file in _files(folder) if file in listing.stdout]
+
+
+def _files(folder: str) -> list[str]:
+    """Return the files of tests in a folder, the largest first."""
+    files = [f"{folder}/{path.name}" for path in (CHECKOUT / folder).glob("test_*.py")]
+    return sorted(files, key=lambda file: (-_size(file), file))
+
+
+def _size(file: str) -> int:
+    return (CHECKOUT / file).stat().st_size
+
+
+def _subject(file: str) -> str:
+    """Return "site_town" for "tests/lab/test_site_town.py"."""
+    return Path(file).stem.removeprefix("test_")
+
+
+def _matches(file: str, patterns: Sequence[str]) -> bool:
+    return any(fnmatch.fnmatch(_subject(file), pattern) for pattern in patterns)
+
+
+def _is_journey(file: str) -> bool:
+    return _matches(file, ["journey_*"])
+
+
+def _is_named(file: str, name: str) -> bool:
+    return _subject(file) == _subject(name)
