@@ -78,7 +78,7 @@ LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
                 "bluemind-shared-storage", "power-feeds", "second-path", "redfish", "virsh",
                 "proxmox", "vmware", "config-sync", "follows-2.0", "follows-kopano",
                 "replicated-bluemind", "witness")
-"""Examples with the same kinds of commands and faults as another one; they run in the matrix."""
+"""Examples with the same kinds of commands and faults as another one; only `release` runs them."""
 
 
 SLOW = [pytest.mark.release, pytest.mark.each_debian]

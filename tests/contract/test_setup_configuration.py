@@ -34,7 +34,7 @@ DISKS = pytest.mark.parametrize("mirror", ["", drbd.NAME], ids=["shared", "drbd"
 
 
 def sites(*default):
-    """Return a mark for every mail server and kind of disk. Only the matrix runs all of them."""
+    """Return a mark for every mail server and kind of disk. Only `release` runs all of them."""
     return pytest.mark.parametrize("server, mirror", [
         pytest.param(server, mirror, id=f"{server}-{mirror and 'drbd' or 'shared'}",
                      marks=[] if (server, mirror) in default else pytest.mark.release)

@@ -202,7 +202,7 @@ def test_update_to_new_build_with_crm(site: Site) -> None:
     update(site, "crm", newer(site)[0], wizard=False)
 
 
-@pytest.mark.release     # test_cluster_versions shows it with Kopano
+@pytest.mark.release
 def test_unapproved_release_on_standby_is_refused(site: Site) -> None:
     """The wrong order: update one node, give no approval, and switch over at once."""
     active, standby = site.active, site.standby

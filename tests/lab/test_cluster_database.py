@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-pytestmark = pytest.mark.release     # test_kopano_database probes MariaDB without a cluster
+pytestmark = pytest.mark.release
 
 MONITOR = ("env", "OCF_ROOT=/usr/lib/ocf", "OCF_RESOURCE_INSTANCE=mysqld",
            "OCF_RESKEY_CRM_meta_interval=20000",

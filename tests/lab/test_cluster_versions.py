@@ -10,7 +10,7 @@ import base64
 from serving_cluster import ServingCluster
 from whole_sites import tar_succeeded
 
-pytestmark = pytest.mark.release     # the unit tests of each agent show the refusals
+pytestmark = pytest.mark.release
 
 BACKUP = "/var/backups/restore"
 """The location of the backup in the runbook."""

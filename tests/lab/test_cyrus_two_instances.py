@@ -24,7 +24,7 @@ from twonode.lab import LabError
 
 from conftest import SUITE, keep
 
-pytestmark = pytest.mark.release     # test_journey_cyrus shows a failover of Cyrus
+pytestmark = pytest.mark.release
 
 AGENT = "/usr/lib/ocf/resource.d/mailha/cyrus"
 ONE, TWO = SERVERS

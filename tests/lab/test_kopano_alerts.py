@@ -12,7 +12,7 @@ from bare_machines import set_up_unattended
 from kopano.provision import USERS
 from waiting import wait_for
 
-pytestmark = pytest.mark.release     # test_journey_dovecot has an alert and its all-clear
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture(scope="module")

@@ -182,7 +182,7 @@ mkdir -p {SHARED}/etc; ln -s /etc/hosts {SHARED}/etc/hosts
 SERVICE = "unshare --mount --propagation slave sh -c 'echo $$; exec sleep 600 >/dev/null 2>&1' &"
 
 
-@pytest.mark.release     # test_site_town has one such mount
+@pytest.mark.release
 @pytest.mark.parametrize("propagation", ["rshared", "rprivate"])
 def test_mounts_below_the_queue_stay_visible_and_the_disk_can_move(node, propagation):
     node.sh(f"mount --make-{propagation} /\n{MOUNTS}")

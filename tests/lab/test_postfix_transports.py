@@ -9,7 +9,7 @@ from mailha.products import programs
 from twonode.bare import BareSandbox
 from waiting import wait_for
 
-pytestmark = pytest.mark.release     # test_journey_cyrus covers mailbox_transport
+pytestmark = pytest.mark.release
 
 MAIN_CF = """\
 compatibility_level = 3.6

@@ -16,7 +16,7 @@ from mirrored import Traffic, active, other, replace, task
 from waiting import wait_for
 from whole_sites import sh, site, succeeds, words
 
-pytestmark = pytest.mark.release     # test_journey_dovecot replaces a node
+pytestmark = pytest.mark.release
 
 ANNA = "anna@town.example"
 

@@ -11,7 +11,7 @@ from dovecot_site import PASSWORD
 from mailserver.recipe import DOVECOT
 from waiting import wait_for
 
-pytestmark = pytest.mark.release     # test_site_town covers a whole site
+pytestmark = pytest.mark.release
 
 USER = "anna@town.example"
 

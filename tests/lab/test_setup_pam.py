@@ -11,7 +11,7 @@ from bare_machines import answer, answer_until_restart, drill, let_in, log_in, m
 from mailserver.recipe import MAIL
 from waiting import wait_for
 
-pytestmark = pytest.mark.release     # test_journey_cyrus has one such user
+pytestmark = pytest.mark.release
 
 PASSWORD = "s3cret"
 

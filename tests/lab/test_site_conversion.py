@@ -11,7 +11,7 @@ from mailserver.sites import PASSWORD
 from waiting import wait_for
 from whole_sites import check, power_cut, sh, subjects, wait_for_pair, words
 
-pytestmark = pytest.mark.release     # test_site_town covers a whole site
+pytestmark = pytest.mark.release
 
 ANNA = "anna@town.example"
 

@@ -19,7 +19,7 @@ from waiting import wait_for
 from whole_sites import (check, sh, site, subjects, succeeds, switchover, wait_for_pair,
                          wait_for_site, words)
 
-pytestmark = pytest.mark.release     # test_site_town has a dead filter
+pytestmark = pytest.mark.release
 
 CONF = "/etc/mailha/watch.conf"
 

@@ -86,7 +86,7 @@ def install(node: Node, package_file: Path) -> None:
                      check=True)
 
 
-@pytest.mark.release     # test_sync_protocol has the messages of each release
+@pytest.mark.release
 def test_sync_works_both_ways_between_releases(image: Path) -> None:
     old = package.ensure(SUITE, commit=FIRST_OF_PROTOCOL_2.commit)
     with Pair(image) as sandboxes:

@@ -14,7 +14,7 @@ from typing import Any, Callable
 import pytest
 from twonode.lab import Lab
 
-pytestmark = pytest.mark.release     # test_agent_systemd and test_agent_units use the same client
+pytestmark = pytest.mark.release
 
 UNITS = {
     "steady": "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nAlias=other-name.service\n",

@@ -19,7 +19,7 @@ from mirrored import Traffic, active, other, task
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.release     # test_journey_dovecot has the usual cases
+pytestmark = pytest.mark.release
 
 USER = "anna@town.example"
 
