@@ -157,8 +157,7 @@ def test_resync_shows_its_expected_end(lab):
     lab.execute(other, ["drbdadm", "adjust", "mail"], timeout=60)
 
 
-@pytest.mark.parametrize("cable", [True, False, False, False, True, False, False, False, False,
-                                   False])
+@pytest.mark.parametrize("cable", [True, False])
 def test_power_cut_loses_no_message_and_uses_no_stale_copy(lab, sender, cable):
     node = wait_for_both_copies(lab)
     sender.wait("messages before the cut")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Faults and runbooks of a Dovecot and Postfix pair that `mailha setup` made on a real DRBD.
+"""Tasks, faults and runbooks of a Dovecot and Postfix pair that `mailha setup` made on a real DRBD.
 
 Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
@@ -10,11 +10,12 @@ import pytest
 
 import dovecot_site
 import runbooks
-from bare_machines import ADDRESS, install_again
-from drbd_pair import USER, set_up, shows, single_server
+from bare_machines import ADDRESS, booted, install_again
+from drbd_pair import USER, VOLUME, file_system, set_up, shows, single_server, volumes
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
-from mirrored import Traffic, active, other, replace, task, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, Traffic, active, other, replace, task, wait_for_both_copies
+from waiting import wait_for
 from whole_sites import check, sh, words
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
@@ -47,9 +48,30 @@ def traffic(lab, monkeypatch):
     sent.require_all()
 
 
-@pytest.mark.parametrize("turn", range(2))
-def test_power_cut_loses_no_message(lab, traffic, turn):
-    traffic.cut_power(lab, active(lab))
+def test_grow_resumes_after_power_cut_before_drbd_resize(lab, traffic):
+    # The metadata are no longer at the end of either disk. The node that reboots was the standby
+    # when the disk last grew.
+    survivor = active(lab)
+    assert task(lab, other(lab, survivor), "grow", "+32M", "--yes").returncode == 0
+    wait_for_both_copies(lab)
+    node, before = other(lab, survivor), file_system(lab, survivor)
+    for name in lab.plan.nodes:
+        sh(lab, name, f"pvresize /dev/ubdb; lvextend --size +32M {VOLUME}")
+    sizes = volumes(lab)
+    lab.poweroff(node)
+    lab.poweron(node)
+    wait_for("the boot", lambda: booted(lab, node), timeout=LONG_TIMEOUT)
+    assert wait_for_both_copies(lab) == survivor
+    assert task(lab, survivor, "grow", "+32M", "--yes").returncode == 0
+    assert volumes(lab) == sizes and file_system(lab, survivor) > before + 24
+
+
+def test_grow_uses_all_free_space(lab, traffic):
+    node = active(lab)
+    assert task(lab, node, "grow", "--yes").returncode == 0
+    assert volumes(lab) == [252, 252] and file_system(lab, node) > 220
+    wait_for_both_copies(lab)
+    assert "no room to grow" in words(task(lab, node, "grow", "--yes"))
 
 
 def test_stale_copy_is_not_served_after_disk_error_on_standby(lab, traffic):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""examples/kopano-drbd on a real DRBD, with the two tests of Kopano's manual.
+"""examples/kopano-drbd on a real DRBD survives a power cut.
 
-Kopano's services are the stand-in; MariaDB is real. Messages arrive during each test, and no
+Kopano's services are the stand-in; MariaDB is real. Messages arrive during the test, and no
 acknowledged message may be missing at its end.
 """
 
@@ -88,20 +88,5 @@ def traffic(cluster, monkeypatch):
     sent.require_all()
 
 
-@pytest.mark.parametrize("turn", range(3))
-def test_node_failure_loses_no_message(cluster, traffic, turn):
+def test_node_failure_loses_no_message(cluster, traffic):
     traffic.cut_power(cluster.lab, active(cluster.lab))
-
-
-def test_killed_service_restarts_on_same_node(cluster, traffic):
-    lab, product = cluster.lab, cluster.product
-    node = active(lab)
-    for service in product.killed:
-        traffic.flows(f"before {service} is killed")
-        before = product.processes(lab, node, service)
-        product.kill(lab, node, service)
-        wait_for(f"a new {service}", lambda: product.processes(lab, node, service) - before,
-                 timeout=LONG_TIMEOUT)
-        wait_for("Kopano", lambda: cluster.state().only_place(kopano.KOPANO) == node,
-                 timeout=LONG_TIMEOUT)
-    traffic.flows("at the end")

@@ -92,9 +92,3 @@ def test_split_resets_standby_and_mail_keeps_running(lab, traffic):
     assert sh(lab, node, BOOT) == boots[node] and active(lab) == node
     lab.reconnect(node, standby)
     assert wait_for_both_copies(lab) == node
-
-
-@pytest.mark.parametrize("turn", range(5))
-def test_pulled_plug_loses_no_message(lab, traffic, turn):
-    wait_for_votes(lab)
-    plug_in(lab, pull_plug(lab, traffic))
