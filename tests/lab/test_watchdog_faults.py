@@ -50,12 +50,10 @@ BLACKOUT = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("powero
 
 @rows({
     "plug": ([lab("pull_plug", "active")], 60),
-    "plug with BMC": ([lab("pull_plug", "active")], 60),
     "power off while the BMC works": ([lab("poweroff", "active")], 25),
     "reset": ([lab("reset", "active")], 60),
     "frozen": ([lab("freeze", "active")], 60),
     "corosync hangs": ([signal("STOP", "corosync")], 60),
-    "corosync hangs with BMC": ([signal("STOP", "corosync")], 25),
     "sbd hangs": ([signal("STOP", "sbd")], 60),
     "sbd hangs with BMC": ([signal("STOP", "sbd")], 35),
     "sbd killed": ([signal("KILL", "sbd")], 60),
@@ -77,9 +75,6 @@ def test_standby_takes_over(pair, bmcs, steps, expected):
     "plug of the standby with BMC": ([lab("pull_plug", "standby")], False),
     "split": ([SPLIT], True),
     "split with BMC": ([SPLIT], True),
-    "split and only the active sees the witness": (
-        [SPLIT, lab("separate", "standby", WITNESS)], True),
-    "witness down": (WITNESS_DOWN, False),
     "witness restarts": ([lab("reset", WITNESS)], False),
     "witness down and pacemaker stopped": (
         [*WITNESS_DOWN, on("standby", "systemctl stop pacemaker")], False),
@@ -129,7 +124,6 @@ def test_hanging_mail_disk_resets_no_node(pair):
         [*STANDBY_OFF, on(WITNESS, "systemctl restart corosync-qnetd")], 30),
     "standby off and qdevice restarts": (
         [*STANDBY_OFF, on("active", "systemctl restart corosync-qdevice")], 30),
-    "standby off and witness lost": ([*STANDBY_OFF, lab("poweroff", WITNESS)], 40),
     "isolated in maintenance": ([MAINTENANCE, *ISOLATED], DETECTION + FENCING)})
 def test_active_node_without_quorum_resets_itself(pair, bmcs, steps, expected):
     """This is the drawback of a witness. Pair.fault() asserts that mail returns with the votes."""

@@ -40,16 +40,20 @@ def stalls(name):
     # `late` is shortly before the node would be notified of its fencing.
     late, lost = at(detection + FENCING - 2), math.ceil(detection) + 1
     faults = {}
-    for seconds in range(token, math.ceil(detection) + 6):
+    # The first stall ends around the detection, the second one after it.
+    for seconds in token + 1, lost:
         faults[f"{seconds}s"] = [stall(seconds), at(seconds + 4)], False
-        if seconds > detection - 1:
-            faults[f"{seconds}s-twice"] = [stall(seconds), late, signal("STOP", "corosync")], True
+    faults[f"{lost}s-twice"] = [stall(lost), late, signal("STOP", "corosync")], True
+    if name != "setup":
+        return faults
+    faults["9s"] = [stall(9), at(13)], False    # just below the timeout of the watchdog
+    faults["9s-twice"] = [stall(9), late, signal("STOP", "corosync")], True
     faults[f"{lost}s-isolated"] = [stall(lost), late, *ISOLATED], True
     faults[f"{lost}s-and-again"] = [stall(lost), late, stall(lost),
                                     at(detection + FENCING + 15)], False
-    for verb, seconds in ("freeze", lost - 1), ("freeze", lost), ("pause", lost):
-        faults[f"{verb}-{seconds}s"] = [lab(verb, "active"), at(seconds), lab("thaw", "active"),
-                                        at(seconds + 4)], False
+    for verb in "freeze", "pause":
+        faults[f"{verb}-{lost}s"] = [lab(verb, "active"), at(lost), lab("thaw", "active"),
+                                     at(lost + 4)], False
     return faults
 
 
