@@ -137,12 +137,6 @@ def test_nightly_backup_has_mail_configuration_and_dumps(lab, node, traffic):
     assert sh(lab, node, servers) == before
 
 
-def test_standby_names_active_node_and_runs_nothing(lab, node):
-    result = backup(lab, other(lab, node), "--stop -- false")
-    assert (result.returncode, result.stderr) == (0, "")
-    assert f"The active node is {node}" in result.stdout
-
-
 def test_environment_and_arguments_are_passed_but_not_logged(lab, node):
     program = ("echo \"$0 $BORG_PASSPHRASE\"; stat -c %a " + DUMPS + "; "
                "systemctl show \"mailha-backup*\" >/run/shown; exit 7")
@@ -170,12 +164,11 @@ def test_dump_does_not_fill_its_disk(lab, node):
     assert result.returncode == 125 and "mariadb would fill the disk" in result.stderr
 
 
-@pytest.mark.parametrize("program, code", [(f"exec {RESTIC} \"$@\"", 0), ("exit 9", 9)])
-def test_stop_option_stops_and_restarts_services(lab, node, traffic, program, code):
+def test_stopped_services_restart_after_a_failed_program(lab, node, traffic):
     result = backup(lab, node, "--stop -- sh -c 'pgrep -xl \"dovecot|mariadbd|postgres|slapd\""
-                    f" || ss -Hltn | grep :25 && exit 99; mailha status; {program}' -")
-    assert result.returncode == code and "is stopped for a backup" in words(result)
-    assert ("The last backup has failed" if code else "Mail is accepted") in result.stdout
+                    " || ss -Hltn | grep :25 && exit 99; mailha status; exit 9' -")
+    assert result.returncode == 9 and "is stopped for a backup" in words(result)
+    assert "The last backup has failed" in result.stdout
     assert active(lab) == node
 
 

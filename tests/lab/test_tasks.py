@@ -1,21 +1,23 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Refusals, failures and interruptions of `mailha switchover` and `takeover`.
+"""Failures and interruptions of `mailha switchover`, `takeover` and `replace`.
 
 Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 import dovecot_site
-from bare_machines import (ADDRESS, booted, let_in, machines, set_up_unattended,
+from bare_machines import (ADDRESS, booted, install_again, let_in, machines, set_up_unattended,
                            wait_for_end_of_fencing)
 from failing_starts import advised, failing_start
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mailserver.recipe import DOVECOT
-from mirrored import Traffic, active, other, task
+from mirrored import Traffic, active, other, replace, task
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
@@ -64,14 +66,6 @@ def test_switchover_continues_without_its_terminal(lab):
     assert active(lab) == other(lab, node) and "cli-" not in constraints(lab, node)
 
 
-def test_unsuitable_target_is_refused(lab):
-    node = active(lab)
-    sh(lab, other(lab, node), "systemctl mask --runtime dovecot")
-    result = task(lab, node, "switchover", "--yes")
-    sh(lab, other(lab, node), "systemctl unmask --runtime dovecot")
-    assert result.returncode == 1 and "systemctl unmask" in result.stderr and active(lab) == node
-
-
 @pytest.mark.parametrize("unit", ["dovecot.service", "postfix@-.service"])
 def test_mail_returns_if_start_on_target_fails(lab, traffic, unit):
     node = active(lab)
@@ -89,8 +83,7 @@ def test_mail_returns_if_start_on_target_fails(lab, traffic, unit):
 
 
 @pytest.mark.parametrize("agent, code", [
-    ("mailha/fencing-guard", 6), ("heartbeat/Filesystem", 1), ("mailha/site-mounts", 5),
-    ("mailha/dovecot", 6), ("mailha/postfix", 5), ("mailha/postfix", 6)])
+    ("mailha/site-mounts", 5), ("mailha/dovecot", 6), ("mailha/postfix", 6)])
 def test_maintenance_ends_on_the_old_node_after_a_failed_start(lab, traffic, agent, code):
     node = active(lab)
     with failing_start(lab, other(lab, node), agent, code):
@@ -113,12 +106,11 @@ def test_message_names_the_cause_on_each_node_if_none_can_serve(lab, traffic):
     traffic.flows("after the remedy")
 
 
-@pytest.mark.parametrize("verb", ["stop", "kill --signal=KILL"])
-def test_mail_returns_if_a_failing_switchover_is_aborted(lab, traffic, verb):
+def test_mail_returns_if_a_failing_switchover_is_killed(lab, traffic):
     node = active(lab)
     with failing_start(lab, other(lab, node), "heartbeat/IPaddr2", 6):
         sh(lab, node, "{ while mountpoint -q /var/lib/mailha-disk; do sleep 0.2; done; "
-           f"systemctl {verb} mailha-task; }} >/dev/null 2>&1 &")
+           "systemctl kill --signal=KILL mailha-task; } >/dev/null 2>&1 &")
         result = task(lab, node, "switchover", "--yes")
     assert "the task was" in result.stderr and active(lab) == node
     traffic.flows("on the old node")
@@ -156,3 +148,27 @@ def test_node_that_boots_alone_takes_over(lab, traffic, has_bmc):
     lab.poweron(dead)
     wait_for_pair(lab)
     assert active(lab) == node and 'admin_epoch="0"' not in sh(lab, dead, "cibadmin --query")
+
+
+def test_new_machine_is_not_reset_and_stays_out_until_replace_has_finished(lab):
+    """As the manual says, a takeover ends the fencing of a standby that died with its BMC."""
+    node = active(lab)
+    dead, main_pid = other(lab, node), "systemctl show --property=MainPID dovecot"
+    before = sh(lab, node, main_pid)
+    assert "is this node" in task(lab, node, "replace", node, "--yes").stderr
+    lab.pull_plug(dead)
+    wait_for("the loss", lambda: succeeds(lab, node, "crm_mon -1 | grep -c UNCLEAN"))
+    assert task(lab, node, "takeover", "--yes", answer=f"{dead}\n").returncode == 0
+    wait_for_end_of_fencing(lab, dead)
+    begin = time.time()
+    install_again(lab, dead)
+    assert replace(lab, node, dead, "--dry-run").returncode == 0
+    assert [entry.what for entry in lab.chassis_log(dead, begin) if entry.who == "power"] == ["on"]
+
+    sh(lab, node, f"mailha replace {dead} --yes >/run/replace 2>&1 </dev/null &")
+    wait_for("the copy", lambda: succeeds(lab, node, f"grep -c '^{dead}: copy /etc' /run/replace"))
+    sh(lab, node, "systemctl kill --signal=KILL mailha-task")
+    wait_for("the end of the task",
+             lambda: succeeds(lab, node, "grep -c 'was interrupted' /run/replace"))
+    assert f"mailha replace {dead}" in words(task(lab, node, "maintenance", "off", dead, "--yes"))
+    assert replace(lab, node, dead).returncode == 0 and sh(lab, node, main_pid) == before

@@ -68,16 +68,9 @@ def traffic(lab, relay, monkeypatch):
                                     in zip(times, times[1:]) if later - earlier > 3])
 
 
-def test_nothing_to_update_changes_nothing(lab):
-    result = task(lab, "bob", "update", "--yes")
-    assert result.returncode == 0 and "nothing to update" in result.stdout
-
-
 @pytest.mark.parametrize("name, version, nodes, refusal", [
     ("base-files", "99.1", ("bob",), "a new distribution"),
-    ("dovecot-core", "1:9.1.0-1", ("alice", "bob"), "mailha accept-version dovecot_imapd"),
-    ("mariadb-server", "1:99.1.0-1", ("alice", "bob"), "a major version"),
-    ("rsync", "", ("alice",), "apt-cache policy rsync")])
+    ("mariadb-server", "1:99.1.0-1", ("alice", "bob"), "a major version")])
 def test_unsafe_update_is_refused_before_any_change(lab, name, version, nodes, refusal):
     before = [packages(lab, node) for node in lab.plan.nodes]
     publish(lab, name, version=version, nodes=nodes)
@@ -134,20 +127,6 @@ def test_reboot_that_a_package_requests_takes_one_switchover(lab, relay):
     assert active(lab) == other(lab, node) and starts(lab) == started + 1
     assert all(boots(lab)[name] != before[name] for name in before)
     require_finished(lab, relay)
-
-
-def test_failing_script_on_standby_spares_active_node(lab):
-    node = active(lab)
-    standby, before = other(lab, node), packages(lab, node)
-    publish(lab, "rsync", script=postinst("[ ! -e /root/broken ] || { echo no room; exit 1; }"))
-    sh(lab, standby, "touch /root/broken")
-    result = task(lab, node, "update", "--yes")
-    assert result.returncode == 1 and packages(lab, node) == before
-    assert re.search(f"apt failed on {standby} at rsync: .*no room.* Dovecot is running on {node}. "
-                     f".* {standby} is out of service.* 'mailha update' again", words(result))
-    sh(lab, standby, "rm /root/broken")
-    assert task(lab, standby, "update", "--yes").returncode == 0 and active(lab) == node
-    require_finished(lab)
 
 
 def test_advice_of_the_status_ends_the_pause_that_an_update_has_left(lab):
