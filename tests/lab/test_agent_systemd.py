@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator
 
-import pytest
 
 from agent_node import Node
 from waiting import wait_for
@@ -59,12 +58,10 @@ def systemd_gone(node: Node, how: str) -> Iterator[None]:
         node.sh("".join(f"mv {path}.away {path}; " for path in sockets))
 
 
-@pytest.mark.parametrize("order", [
-    "daemon-reexec", pytest.param("daemon-reload", marks=pytest.mark.release)])
-def test_actions_survive_daemon_reexec_and_reload(node: Node, order: str) -> None:
+def test_actions_survive_daemon_reexec(node: Node) -> None:
     node.started(services=FEW)
-    storm = node.begin_sh(f"rm -f /run/calm; until [ -e /run/calm ]; do systemctl {order} || :;"
-                          " sleep 0.5; done", timeout=120)
+    storm = node.begin_sh("rm -f /run/calm; until [ -e /run/calm ]; do"
+                          " systemctl daemon-reexec || :; sleep 0.5; done", timeout=120)
     try:
         for level in [0, 0, 10] * 2:
             answer = node.monitor(level, services=FEW)

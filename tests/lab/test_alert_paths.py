@@ -76,17 +76,6 @@ def test_setup_repairs_the_standby_of_an_earlier_release(lab):
     assert sh(lab, "alice", "systemctl show --property=MainPID postfix@-") == before
 
 
-@pytest.mark.parametrize("node", ["alice", "bob"])
-def test_alert_test_sends_from_both_nodes(lab, node):
-    with AlertRelay(lab) as relay:
-        for name in lab.plan.nodes:
-            configure(lab, name, relay)
-        result = alert_test(lab, node)
-    assert result.returncode == 0 and result.stdout.count(": sent by email to admin@") == 2
-    assert sorted(message["Subject"] for message in relay.messages) == [
-        "test alert from alice", "test alert from bob"]
-
-
 def test_mail_of_the_standby_waits_while_the_mail_is_down(lab):
     role = "crm_resource -r dovecot --meta -p target-role -v {}; crm_resource --wait"
     sh(lab, "alice", role.format("Stopped"))

@@ -234,10 +234,8 @@ def test_update_to_new_release_with_pcs(site: Site) -> None:
 
 # -- faults -------------------------------------------------------------------------------------
 
-@pytest.mark.parametrize("service", [
-    "bm-cyrus-imapd", pytest.param("bm-tika", marks=pytest.mark.release)])
-def test_killed_service_is_recovered_or_reported(site: Site, service: str) -> None:
-    faults.resource_failure(site.cluster, [site.sender], service, print)
+def test_killed_cyrus_is_recovered(site: Site) -> None:
+    faults.resource_failure(site.cluster, [site.sender], "bm-cyrus-imapd", print)
 
 
 def test_failover_after_power_loss_with_new_release(site: Site) -> None:

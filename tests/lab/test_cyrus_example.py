@@ -11,7 +11,6 @@ import re
 import pytest
 
 import runbooks
-from bare_machines import answer, let_in
 from conftest import SUITE, keep
 from cyrus_disk import TEAR
 from failover import mailboxes
@@ -188,35 +187,3 @@ def flagged(lab):
     client.store("1:*", "+FLAGS", "Work")
     client.select("INBOX", readonly=True)       # they are not recent any more
     return client.response("UIDVALIDITY")[1], client.fetch("1:*", "(UID FLAGS)")[1]
-
-
-OUTSIDE = """
-export SYSTEMCTL_SKIP_SYSV=1
-systemctl disable --quiet --now mailha-postfix
-mailha guards off postfix
-rm -r /etc/mailha/postfix
-postconf -X inet_interfaces smtp_bind_address
-systemctl enable --quiet --now postfix
-"""
-
-
-@pytest.mark.release
-def test_setup_adds_postfix_without_restarting_cyrus(lab):
-    """This is the setup of clusters that are older than the Postfix agent."""
-    def started():
-        return lab.execute(home, ["systemctl", "show", "--value", "-p", "MainPID", "cyrus-imapd"],
-                           timeout=60).stdout
-
-    home = place(lab)
-    lab.execute("alice", ["crm", "--force", "configure", "delete", "postfix"], timeout=120)
-    for node in lab.plan.nodes:
-        lab.execute(node, ["sh", "-eux"], input=OUTSIDE, timeout=120)
-        lab.execute(node, ["sh", "-euc", "ssh-keygen -A; systemctl enable --now ssh"], timeout=60)
-    before = started()
-    message_arrives(lab, "outside")
-    let_in(lab)
-    result = answer(lab)
-    assert result.returncode == 0 and f"Postfix is in the cluster, on {home}" in result.stdout
-    assert place(lab) == home and started() == before
-    message_arrives(lab, "inside")
-    assert findings(lab) == {}

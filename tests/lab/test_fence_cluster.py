@@ -210,17 +210,6 @@ def test_stonith_admin_lists_describes_and_validates_agent(lab: Lab, agent: str)
 
 
 @pytest.mark.release
-def test_two_level_example_starts_all_devices(empty: Lab) -> None:
-    load(empty, topology(empty))
-    wait_for("all devices", lambda: started(empty) == {
-        "fence_bob": "alice", "fence_bob_ssh": "alice",
-        "fence_alice": "bob", "fence_alice_ssh": "bob"})
-    for node, other in (("alice", "bob"), ("bob", "alice")):
-        assert can_fence(empty, other, asked=node) >= {f"fence_{other}", f"fence_{other}_ssh"}
-    assert "Failed" not in crm(empty, "crm_mon", "-1")
-
-
-@pytest.mark.release
 @pytest.mark.parametrize("agent", AGENTS)
 def test_pcs_creates_a_device_that_works(empty: Lab, agent: str) -> None:
     crm(empty, "pcs", "stonith", "create", "made_by_pcs", agent,

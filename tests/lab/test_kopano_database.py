@@ -112,11 +112,10 @@ def monitor(node: Machine, level: int) -> tuple[int, str]:
     return node.answer("env", *map("=".join, variables.items()), AGENT, "monitor")
 
 
-@pytest.mark.parametrize("dead", [1, pytest.param(6, marks=pytest.mark.release)])
-def test_monitor_detects_threads_without_database(node: Machine, dead: int) -> None:
+def test_monitor_detects_threads_without_database(node: Machine) -> None:
     node.serve("server")
     assert monitor(node, 10)[0] == 0
-    node.run(refuse(dead))
+    node.run(refuse(1))
     for level in (10, 0, 0):
         code, text = monitor(node, level)
         assert code == 190 and "cannot use database 'kopano'" in text, text

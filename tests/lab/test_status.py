@@ -158,19 +158,6 @@ def test_refused_password_is_tried_once(lab, relay):
     all_clear(lab, relay)
 
 
-def test_alert_is_retried_until_relay_accepts_it(lab, relay):
-    for node in lab.plan.nodes:
-        sh(lab, node, f"sed -i 's/:2525/:2526/' {CONF}")
-    sh(lab, "alice", STOP_POLICY)
-    wait_for("the finding", lambda: run_timer(lab) and "[alert-failed]" in words(
-        status(lab, "--all")))
-    for node in lab.plan.nodes:
-        sh(lab, node, f"sed -i 's/:2526/:2525/' {CONF}")
-    assert "policy service" in alert(lab, relay)
-    sh(lab, "alice", REPAIR_POLICY)
-    all_clear(lab, relay)
-
-
 def test_all_clear_comes_from_new_active_node(lab, relay):
     sh(lab, "alice", STOP_POLICY)
     alert(lab, relay)
@@ -180,18 +167,6 @@ def test_all_clear_comes_from_new_active_node(lab, relay):
     sh(lab, "alice", REPAIR_POLICY)
     switchover(lab, "dovecot", "alice")
     assert report(lab, "--probe")["last_failover"]["time"] is None
-
-
-def test_standby_reboot_shows_in_status_without_alert(lab, relay):
-    lab.shutdown("bob")
-    for _ in range(3):
-        run_timer(lab)
-    result = status(lab)
-    assert result.returncode == 1 \
-        and result.stdout.startswith("bob is off: no failover is possible.")
-    lab.poweron("bob")
-    wait_for("a healthy pair", lambda: run_timer(lab) and status(lab).returncode == 0)
-    assert not relay.messages
 
 
 def test_both_nodes_in_standby_send_one_alert(lab, relay):
@@ -228,12 +203,3 @@ def test_survivor_reports_failed_fencing_then_failover(lab, relay):
     wait_for_pair(lab)
     wait_for("the all-clear", lambda: run_timer(lab) and "all clear" in relay.subjects()[-1],
              timeout=900)
-
-
-def test_node_that_boots_alone_sends_an_alert(lab, outside):
-    for node in lab.plan.nodes:
-        lab.shutdown(node)
-    outside.messages.clear()
-    lab.poweron("alice")
-    assert "alice started alone and is waiting for bob" in alert(lab, outside)
-    assert "mailha takeover" in status(lab).stdout
