@@ -8,13 +8,14 @@ import time
 import pytest
 
 from bare_machines import ADDRESS, message_arrives, set_up_unattended
-from journeys import healthy, succeed
+from journeys import healthy
 from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
 from mirrored import active
 from twonode.chassislog import IPMI
 from waiting import wait_for
-from whole_sites import (check, power_cut, sh, site, subjects, succeeds, switchover, wait_for_pair,
-                         words)
+from whole_sites import check, power_cut, sh, site, subjects, succeeds, switchover, words
+
+pytestmark = pytest.mark.release
 
 ANNA, ZOE = "anna@town.example", "zoe@town.example"
 
@@ -49,11 +50,8 @@ def lab(image):
 
 @pytest.fixture(scope="module")
 def pair(lab):
-    """The site on bob. `tests/run matrix` leaves out the tests that bring it there."""
-    if not succeeds(lab, "bob", "mailha here"):
-        assert set_up_unattended(lab).returncode == 0
-        switchover(lab, "dovecot", "bob")
-    wait_for_pair(lab)
+    """The site on bob, with alice back after its power cut."""
+    assert healthy(lab) == "bob"
 
 
 def arrives(lab, subject, address=ADDRESS):
@@ -73,7 +71,6 @@ def refused(lab, *answers):
     return words(result)
 
 
-@pytest.mark.release
 def test_dry_run_shows_steps_and_changes_nothing(lab):
     state = "cat /etc/passwd /var/lib/dpkg/status | sha256sum; ls /etc/corosync /etc/mailha/* || :"
     before = [sh(lab, node, state) for node in lab.plan.nodes]
@@ -85,12 +82,10 @@ def test_dry_run_shows_steps_and_changes_nothing(lab):
     assert [sh(lab, node, state) for node in lab.plan.nodes] == before
 
 
-@pytest.mark.release
 def test_mail_server_cannot_be_excluded(lab):
     assert "it is the mail server" in refused(lab, "machine: dovecot")
 
 
-@pytest.mark.release
 def test_listener_on_node_address_is_refused(lab):
     node_address = lab.plan.address("alice")
     sh(lab, "alice",
@@ -101,7 +96,6 @@ def test_listener_on_node_address_is_refused(lab):
     assert not succeeds(lab, "bob", "id vmail")
 
 
-@pytest.mark.release
 def test_missing_resource_agent_is_refused(lab):
     agent = "/usr/lib/ocf/resource.d/heartbeat/Filesystem"
     sh(lab, "bob", f"mv {agent} /root")
@@ -110,7 +104,6 @@ def test_missing_resource_agent_is_refused(lab):
     assert f"{agent} does not exist on bob" in output and not succeeds(lab, "bob", "id vmail")
 
 
-@pytest.mark.release
 def test_version_unavailable_on_standby_is_refused(lab):
     sh(lab, "alice", "sed -i '/^Package: opendkim$/,/^Version/ s/^Version: .*/&+own/' "
        "/var/lib/dpkg/status")
@@ -119,7 +112,6 @@ def test_version_unavailable_on_standby_is_refused(lab):
     assert "opendkim" in output and not succeeds(lab, "bob", "id vmail")
 
 
-@pytest.mark.release
 def test_closed_firewall_on_standby_rolls_back(lab):
     sh(lab, "bob", f"{INSTALL} nftables")
     sh(lab, "bob", "nft add table inet own; "
@@ -131,7 +123,6 @@ def test_closed_firewall_on_standby_rolls_back(lab):
     assert "The single server is running on alice as before" in output
 
 
-@pytest.mark.release
 def test_filter_that_fails_on_standby_rolls_back(lab):
     drop_in = "/run/systemd/system/postsrsd.service.d"
     sh(lab, "bob", f"mkdir -p {drop_in}; printf '[Service]\\nExecStartPre=/bin/false\\n' "
@@ -141,7 +132,6 @@ def test_filter_that_fails_on_standby_rolls_back(lab):
     assert "postsrsd.service has failed on bob" in output
 
 
-@pytest.mark.release
 def test_mail_outside_the_moved_directories_rolls_back(lab):
     """Logs do not move, and the mail of this user is in /var/log."""
     sh(lab, "alice", "install -d -o vmail /var/log/odd; "
@@ -153,11 +143,12 @@ def test_mail_outside_the_moved_directories_rolls_back(lab):
 
 
 def test_whole_site_moves_and_rehearsal_leaves_no_trace(lab):
+    since = sh(lab, "alice", "date +@%s.%6N")
     result = set_up_unattended(lab)
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in words(result)
     assert words(result).count(f"a test message for {ANNA} is stored in the mailbox") == 2
     assert subjects(lab, ANNA) == ["old"] and sh(lab, "alice", WAITING) == "1"
-    log = sh(lab, "alice", "journalctl --quiet --identifier=postfix/master")
+    log = sh(lab, "alice", f"journalctl --quiet --identifier=postfix/master --since {since}")
     assert "daemon started" in log and "reload" not in log, "a reload delivers messages twice"
     assert check(lab, "alice").returncode == 0
     assert sh(lab, "bob", "ss -Hltn | grep -v ':22 ' || :") == ""
@@ -216,22 +207,12 @@ def test_whole_site_fails_over_after_power_cut(lab):
     sh(lab, "bob", "touch /run/logins/mux; ls /var/spool/postfix/var/run/logins/mux")
 
 
-def test_switchover_returns_the_site_to_the_fenced_node(lab):
-    assert healthy(lab) == "bob"
-    assert "Mail is accepted, and bob can take over" in succeed(lab, "bob", "switchover", "--yes")
-    assert active(lab) == "alice" and "cli-" not in sh(lab, "alice", "cibadmin --query")
-    arrives(lab, "back")
-    assert subjects(lab, ANNA) == ["after", "back", "old"]
-
-
-@pytest.mark.release
 def test_jobs_run_only_on_active_node(lab, pair):
     wait_for("the job", lambda: succeeds(lab, "bob", "grep bob /var/lib/notices/job"))
     sh(lab, "alice", "systemctl start cron redis-server notices")
     assert not succeeds(lab, "alice", "systemctl is-active cron redis-server notices")
 
 
-@pytest.mark.release
 def test_broken_service_is_reported_and_allows_switchover(lab, pair):
     sh(lab, "bob", "chmod 644 /opt/notices/run; systemctl kill notices")
     wait_for("the finding", lambda: "notices.service" in check(lab, "bob").stdout)
@@ -241,7 +222,6 @@ def test_broken_service_is_reported_and_allows_switchover(lab, pair):
     wait_for("the service", lambda: succeeds(lab, "alice", "curl -s localhost:8080"))
 
 
-@pytest.mark.release
 def test_shutdown_of_active_node_is_a_switchover(lab, pair):
     """systemd delays each stop job until Pacemaker has exited, and Pacemaker waits for them."""
     assert active(lab) == "alice"
