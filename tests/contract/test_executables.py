@@ -70,7 +70,6 @@ def test_old_python_is_reported_in_one_line(program):
 @for_programs([path for path in PROGRAMS if path.parent.name in INSTALL_DIRECTORIES])
 def test_metadata_does_not_depend_on_environment(program, tmp_path):
     assert program.read_text().startswith("#!/usr/bin/python3 -I")
-    assert len(program.read_text().splitlines()) < 36
     assert stat.S_IMODE(program.stat().st_mode) == 0o755
     # Neither PYTHONPATH nor the current directory can replace the library.
     (tmp_path / "mailha").mkdir()

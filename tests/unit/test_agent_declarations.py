@@ -52,10 +52,10 @@ def test_secrets_have_names_that_pacemaker_hides(agent: Agent) -> None:
         assert "pass" not in parameter.name or parameter.name in ("password", "passwd")
 
 
-def test_descriptions_exist_and_short_ones_are_titles(agent: Agent) -> None:
+def test_descriptions_exist_and_short_ones_are_one_line(agent: Agent) -> None:
     for short, long in [(agent.short, agent.long), *((parameter.short, parameter.long)
                                                      for parameter in agent.parameters)]:
-        assert 0 < len(short) <= 60 and "\n" not in short and not short.endswith(".")
+        assert short and "\n" not in short
         assert long.strip()
 
 

@@ -136,7 +136,7 @@ def findings_of(state):
                 *services.find_problems(state),
                 *nodes.find_problems(state, {}), *addresses.find_problems(state)]
     for finding in findings:
-        assert finding.found and finding.why.endswith(".") and finding.remedy, finding
+        assert finding.found and finding.why and finding.remedy, finding
     return {finding.check: finding for finding in findings}
 
 

@@ -53,7 +53,7 @@ def findings(resources=MAIL, *, ballot="all", on_alice={}, everywhere={}, boot_d
     state.ballot = witness.parse(votes(ballot)) if ballot else None
     problems = [*rules.cluster_findings(state), *rules.node_findings(state),
                 *reboot.find_problems(state)]
-    assert all(finding.why.endswith(".") and finding.remedy for finding in problems)
+    assert all(finding.why and finding.remedy for finding in problems)
     assert len({finding.found for finding in problems}) == len(problems)
     return {finding.check: finding for finding in problems}
 

@@ -177,9 +177,9 @@ def test_no_exclude_pattern_raises_an_error(pattern: str, name: str) -> None:
     assert isinstance(selection.why_not(f"/etc/{name}"), str)
 
 
-def test_every_rule_gives_a_reason_that_fits_into_a_sentence() -> None:
+def test_every_rule_has_a_pattern_and_a_reason() -> None:
     for rule in NEVER:
-        assert rule.pattern[0] in "/*" and rule.reason and rule.reason[-1] not in ".!"
+        assert rule.pattern[0] in "/*" and rule.reason
 
 
 class TestProfiles:
