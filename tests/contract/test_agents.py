@@ -91,7 +91,8 @@ partition-default: /srv/cyrus/spool
 
 every_agent = pytest.mark.parametrize("agent", AGENTS)
 one_agent = pytest.mark.parametrize("agent", [
-    pytest.param(agent, marks=[] if agent == "kopano" else pytest.mark.release) for agent in AGENTS])
+    pytest.param(agent, marks=[] if agent == "kopano" else pytest.mark.release)
+    for agent in AGENTS])
 
 
 @pytest.fixture(scope="module")

@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator
 
-
 from agent_node import Node
 from waiting import wait_for
 

@@ -69,7 +69,8 @@ def lab(rented):
 
 def test_pulled_plug_with_a_slow_provider_causes_one_failover(rented, traffic, monkeypatch):
     lab, provider = rented
-    assert LAN.prefix not in sh(lab, "alice", "drbdadm dump; grep _addr /etc/corosync/corosync.conf")
+    links = sh(lab, "alice", "drbdadm dump; grep _addr /etc/corosync/corosync.conf")
+    assert LAN.prefix not in links
     wait_for_votes(lab)
     monkeypatch.setattr(provider, "delay", 45)
     provider.requests.clear()
