@@ -57,6 +57,21 @@ def test_settings_keep_lines_owners_and_links_and_are_rolled_back(machines):
     assert {path: alice.read(path) for path in old} == old and alice.read("/etc/other") == "root's"
 
 
+def test_setup_does_not_wait_for_main_cf_after_each_setting(machines):
+    """After a change of main.cf, postconf waits about two seconds before it reads the file."""
+    alice = machines.alice
+    alice.write("/etc/postfix/main.cf", "myhostname = mail.example\nqueue_run_delay = 7s\n")
+    alice.sh("cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf")
+    counting = 'postconf() { echo "$1" >>/run/calls; command postconf "$@"; }\n'
+    script = counting + programs.CONFIGURE_VARIABLES + programs.POSTFIX.configure
+    for _ in ("first run", "second run"):
+        alice.node.run_editor(script, ADDRESS, "")
+        assert alice.read("/run/calls").split().count("-e") == 1
+    names = "queue_run_delay minimal_backoff_time lmtp_destination_concurrency_limit mynetworks"
+    *values, networks = alice.sh(f"postconf -h {names}").splitlines()
+    assert values == ["7s", "30s", "8"] and networks.endswith(f" cidr:{programs.TRUSTED_TABLE}")
+
+
 def test_link_of_a_user_does_not_redirect_a_mount_of_the_chroot(machines):
     directory = "/var/spool/postfix/filter"
     machines.alice.sh(f"""mkdir -p /run/filter {directory}/run/socket

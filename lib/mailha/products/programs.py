@@ -141,6 +141,9 @@ done
 for directory in $(sending_instances); do
     for name in smtp relay; do set_source $name smtp_bind_address "$address" || :; done
 done
+# The new settings are collected in "$@". After each change of main.cf, Postfix's programs wait
+# about two seconds before they read it.
+set --
 # By default, one refused connection delays all mail for five minutes, and the 20 parallel sessions
 # that follow crowd out others. Each LMTP transport has its own settings, named after it. They do
 # not apply to mailbox_transport, which is called by the "local" transport and causes no such delay.
@@ -151,7 +154,7 @@ for setting in minimal_backoff_time=30s maximal_backoff_time=300s queue_run_dela
         $(postconf -h mailbox_transport mailbox_transport_maps | grep -q . &&
             echo local_destination_recipient_limit=2 local_destination_concurrency_limit=8); do
     # Keep the administrator's value.
-    [ "$(postconf -n "${setting%%=*}")" ] || postconf -e "$setting"
+    [ "$(postconf -n "${setting%%=*}")" ] || set -- "$@" "$setting"
 done
 # The standby relays the mail of its own programs through the floating address.
 table=/etc/postfix/mailha-nodes.cidr
@@ -163,7 +166,8 @@ if [ -z "$(postconf -n mynetworks)" ]; then
     networks="127.0.0.0/8 [::1]/128 $(echo "$networks" | tr ' ' '\\n' |
         grep -vE '^(127\\.|\\[::1\\]|\\[fe80)|/(32|128)$' | xargs)"
 fi
-case $networks in *$table*) ;; *) postconf -e "mynetworks = $networks cidr:$table" ;; esac
+case $networks in *$table*) ;; *) set -- "$@" "mynetworks = $networks cidr:$table" ;; esac
+[ $# = 0 ] || postconf -e "$@"
 """,
     standby=f"""\
 mkdir -p {STANDBY_POSTFIX}; cd {STANDBY_POSTFIX}
