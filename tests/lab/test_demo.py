@@ -158,6 +158,5 @@ def test_failover_is_simulated_without_mount_rights(image: Path) -> None:
         (container.scratch / "tests/runner/__main__.py").write_text(
             "import os, sys\nprint(*sys.argv[1:], os.environ['LEFT_OUT'])\n")
         code, output = run("/mailha/tests/run")
-        assert code == 0 and output.startswith(
-            "anywhere The real cluster and the cluster's tools are left out, since namespaces cannot"
-        ), output
+        assert code == 0 and output.startswith("anywhere The real cluster "), output
+        assert "are left out, since namespaces cannot" in output

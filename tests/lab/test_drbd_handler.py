@@ -10,6 +10,7 @@ import threading
 
 import pytest
 
+from ledger import book
 from waiting import wait_for
 
 pytestmark = pytest.mark.each_debian
@@ -60,6 +61,7 @@ def test_fence_constraint_reaches_the_peer_at_once(lab):
     assert 'value="alice"' in constraints(lab, "bob")
     assert handler(lab, "unfence") == 0
     assert "drbd-newest" not in constraints(lab, "bob")
+    book.add(["command mailha-drbd"])
 
 
 def test_a_promotion_does_not_wait_for_a_pacemaker_that_was_stopped(lab):

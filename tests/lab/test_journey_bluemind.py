@@ -13,7 +13,8 @@ from bluemind.layout import USERS
 from journeys import back_up, healthy, messages_to, switch_over
 from mirrored import task
 from pip_install import ALL_START, INSTALL, PIP, VENV, install
-from whole_sites import check, sh, words
+from waiting import wait_for
+from whole_sites import check, sh, wait_for_pair, words
 
 
 @pytest.fixture(scope="module")
@@ -54,8 +55,16 @@ def test_drill_loses_no_message(lab, traffic):
     drill(lab, USERS[0].email, USERS[0].password)
 
 
-def test_switchover_returns_to_the_fenced_node(lab, traffic):
-    switch_over(lab, traffic, healthy(lab))
+def test_switchover_returns_to_the_fenced_node_while_pacemaker_is_throttled(lab, traffic):
+    """On a busy node, Pacemaker runs one action at a time. The lab's nodes usually show no load."""
+    wait_for_pair(lab)
+    for node in lab.plan.nodes:
+        sh(lab, node, "echo 9999 9999 9999 1/1 1 >/proc/loadavg")
+    caller = healthy(lab)
+    for node in lab.plan.nodes:
+        wait_for("the throttle",
+                 lambda: "High CPU load" in sh(lab, node, "journalctl --unit=pacemaker"))
+    switch_over(lab, traffic, caller)
 
 
 @pytest.mark.release

@@ -333,7 +333,6 @@ def test_new_machine_takes_over_and_old_keys_are_refused(lab, node, traffic):
     assert sh(lab, "bob", "curl -s localhost:8080") == "open today" and subjects(lab, BERT)
 
 
-@pytest.mark.release
 def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     for name in lab.plan.nodes:
         sh(lab, name, f"{INSTALL} xfsprogs")
@@ -360,7 +359,6 @@ def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     assert mebibytes(lab, standby) == before + 160
 
 
-@pytest.mark.release
 def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node, repository):
     """The fencing of an earlier stage suspends the grace period; test_update counts the alerts."""
     before, started = boots(lab), starts(lab)

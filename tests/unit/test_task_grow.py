@@ -44,12 +44,14 @@ def grown(make, line, on="alice"):
 
 
 @pytest.mark.parametrize("device", ["/dev/sdb", "/dev/mapper/san"])
+@pytest.mark.extended
 def test_shared_disk_grows_on_both_nodes(device):
     for pair in grown(lambda: with_larger_san_disk(device), "grow --yes", on="bob"):
         assert sizes(pair, device) == (150, 150, 150)
         assert pair.cluster.active == "alice"
 
 
+@pytest.mark.extended
 def test_size_is_added_to_a_mirror_only_once():
     for pair in interrupted(with_larger_local_disks, f"grow --yes {PLACE} +20G"):
         assert sizes(pair, "/dev/drbd0") == (120, 120, 120)

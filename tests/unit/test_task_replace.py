@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import pytest
 from fake_pair import disks, interrupted, serving_pair, witness
 from fake_pair.interruptions import kill
 from fake_pair.openssh import HOST_KEY
@@ -84,6 +85,7 @@ def run_and_kill_after_each_step(pair, line):
         assert_can_be_continued(pair)
 
 
+@pytest.mark.extended
 def test_replacement_with_a_shared_disk_is_continued_after_each_step():
     pair = with_new_machine(serving_pair())
     run_and_kill_after_each_step(pair, REPLACE)
@@ -94,6 +96,7 @@ def test_replacement_with_a_shared_disk_is_continued_after_each_step():
     assert "Mail flows, and alice can take over." in pair.run("switchover --yes").out
 
 
+@pytest.mark.extended
 def test_replacement_with_drbd_is_continued_after_each_step():
     def make():
         return with_new_machine(serving_pair(mirror="mail"))
@@ -110,6 +113,7 @@ def test_replacement_with_drbd_is_continued_after_each_step():
         assert pair.applied.count("CreateEmptyCopy") == 1
 
 
+@pytest.mark.extended
 def test_new_machine_gets_the_watchdog_and_the_vote_of_the_witness():
     pair = serving_pair()
     witness.add_witness(pair)

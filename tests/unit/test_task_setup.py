@@ -90,6 +90,7 @@ def test_setup_continues_after_it_has_reset_its_own_machine(here):
     assert "Mail flows, and alice can take over." in pair.run("switchover --yes").out
 
 
+@pytest.mark.extended
 def test_setup_is_continued_after_each_step():
     for pair in interrupted(lambda: two_machines("reset.alice: no\n"), SETUP):
         assert_is_complete(pair)

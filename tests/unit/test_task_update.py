@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import pytest
 from fake_pair import interrupted, serving_pair
 
 from mailha.site.packages import DPKG
@@ -40,6 +41,7 @@ def test_site_is_updated_without_a_switchover():
     assert pair.alice.boots == pair.bob.boots == 0
 
 
+@pytest.mark.extended
 def test_interrupted_update_is_continued_and_reboots_each_node_once():
     packages = ("postfix", "pacemaker")
     for pair in interrupted(lambda: offering(*packages), UPDATE, codes=(0, HANDED_OVER)):
@@ -49,6 +51,7 @@ def test_interrupted_update_is_continued_and_reboots_each_node_once():
         assert pair.alice.boots == pair.bob.boots == 1
 
 
+@pytest.mark.extended
 def test_update_from_the_standby_is_handed_over_twice():
     pair = offering("postfix", "pacemaker")
     result = pair.run(UPDATE, on="bob")
@@ -57,6 +60,7 @@ def test_update_from_the_standby_is_handed_over_twice():
     assert_updated(pair, active="bob")
 
 
+@pytest.mark.extended
 def test_script_that_needs_a_service_runs_again_after_a_switchover():
     pair = offering("roundcube")
     pair.bob.apt.failing_on_standby = {"roundcube"}
@@ -64,6 +68,7 @@ def test_script_that_needs_a_service_runs_again_after_a_switchover():
     assert_updated(pair, active="bob")
 
 
+@pytest.mark.extended
 def test_standby_with_a_broken_mta_stays_out_of_service_until_the_next_run():
     pair = offering("postfix")
     pair.bob.apt.failing_on_standby = {"postfix"}
