@@ -8,7 +8,7 @@ from twonode import layer, package
 PIP = layer.Recipe("pip", ("git", "python3-venv", "python3-build", "make", "python3-setuptools-whl",
                            "python3-wheel-whl"))
 
-# The nodes reach no index. Debian has the build requirements as wheels, and lxml as a package.
+# The nodes reach no index. Debian has the build requirements as wheels, and the rest as packages.
 OFFLINE = "export PIP_NO_INDEX=1 PIP_FIND_LINKS=/usr/share/python-wheels"
 
 VENV = "python3 -m venv --system-site-packages /opt/mailha"

@@ -3,7 +3,7 @@
 
 The result is that of `make install`. The files are copied and not linked: pip deletes a package
 before it installs the next version, and a monitor that runs meanwhile would fail. Only the programs
-in /usr/sbin use pip's environment, for the optional libraries.
+in /usr/sbin use pip's environment, for the libraries of other projects.
 """
 
 from __future__ import annotations

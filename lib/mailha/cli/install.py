@@ -18,7 +18,7 @@ It enables, starts and stops nothing."""
 
 EPILOG = """\
 example:
-  /opt/mailha/bin/pip install 'mailha[ipmi] @ git+URL'
+  /opt/mailha/bin/pip install git+URL
   /opt/mailha/bin/mailha install"""
 
 
