@@ -385,8 +385,8 @@ def test_a_missing_library_is_named_with_its_package(action: str) -> None:
     result = call(node, {**GOOD, "node": "bob", "action": action},
                   agent=agent_for(node, missing=missing))
     assert result.code == 1 and node.events == []
-    assert ("is not installed on this node; install the python3-module_that_is_not_there package"
-            in result.stderr)
+    assert "module_that_is_not_there" in missing.remedy
+    assert f"is not installed on this node; {missing.remedy}" in result.stderr
 
 
 # Small parts

@@ -361,15 +361,18 @@ def test_a_wrong_password_is_tried_once(site):
     assert len(site.requests) == 1
 
 
-def test_missing_library_is_not_reported_as_a_wrong_password(site):
+@pytest.mark.parametrize("python", ["/usr/bin/python3", "/opt/mailha/bin/python3"])
+def test_missing_library_is_not_reported_as_a_wrong_password(site, monkeypatch, python):
     """Regression: the remedy for a missing python3-cryptography was to correct the password."""
-    error = missing_library("cryptography", ImportError(name="cryptography"))
+    with monkeypatch.context() as patch:
+        patch.setattr("sys.executable", python)
+        error = missing_library("cryptography", ImportError(name="cryptography"))
     path = site.root / "usr/sbin" / bmc.IPMI
     path.write_text(f"#!/bin/sh\necho '{error}' >&2\nexit 1\n")
     path.chmod(0o755)
     with pytest.raises(errors.Failed, match="on bob: .*cryptography is not installed") as failure:
         bmc.probe(site.hosts[1], "alice", "192.0.2.101", "fencing")
-    assert failure.value.remedy == "install the python3-cryptography package"
+    assert failure.value.remedy == error.remedy
 
 
 def test_bmc_uuid_matches_in_every_byte_order():

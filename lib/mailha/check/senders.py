@@ -40,6 +40,6 @@ def notes(machine: Machine, own: list[str]) -> list[Finding]:
         findings.append(Finding(
             catalog.SENDER_DNS_UNKNOWN, NOTE, "the DNS records for outgoing mail were not fully "
             f"checked: {'; '.join(result.unknown)}", WHY,
-            "install both packages" if dns_records.NO_LIBRARIES in result.unknown
+            dns_records.library_remedy() if dns_records.NO_LIBRARIES in result.unknown
             else "check the PTR and SPF records yourself"))
     return findings

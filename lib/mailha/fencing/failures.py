@@ -10,6 +10,7 @@ BMC.
 from __future__ import annotations
 
 from mailha.common import errors
+from mailha.node import libraries
 
 
 class FencingFailed(errors.MailhaError):
@@ -105,5 +106,4 @@ def missing_library(module: str, error: ImportError) -> FencingFailed:
     """Return the failure for a Python module that could not be imported."""
     problem = "is not installed on this node" if error.name == module \
         else f"cannot be loaded on this node: {error}"
-    return FencingFailed(f"the Python library {module} {problem}",
-                         remedy=f"install the python3-{module} package")
+    return FencingFailed(f"the Python library {module} {problem}", remedy=libraries.remedy(module))

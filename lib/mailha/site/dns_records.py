@@ -14,13 +14,14 @@ from itertools import product
 from typing import Sequence
 
 from mailha.common import errors
+from mailha.node import libraries
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
 TIMEOUT = 2.5
 """Timeout for one lookup, in seconds. All addresses and domains are looked up in parallel."""
 
-NO_LIBRARIES = "python3-dnspython and python3-spf are not both installed"
+NO_LIBRARIES = "the Python libraries dnspython and pyspf are not both installed"
 
 _STUB, _UPSTREAM = "127.0.0.53", "/run/systemd/resolve/resolv.conf"
 """The stub of systemd-resolved answers from /etc/hosts, so its name servers are asked directly."""
@@ -57,6 +58,11 @@ def look_up(machine: Machine, addresses: Sequence[str], domains: Sequence[str]
     for job in jobs:
         job.result()
     return records
+
+
+def library_remedy() -> str:
+    """Return the remedy for NO_LIBRARIES."""
+    return libraries.remedy("dnspython", "pyspf")
 
 
 def _ask_libc(machine: Machine, address: str) -> AddressRecords:

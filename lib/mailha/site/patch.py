@@ -12,6 +12,7 @@ from typing import Any, Mapping
 
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
+from mailha.node import libraries
 from mailha.products.product import Primitive
 
 try:
@@ -33,7 +34,7 @@ class Patch:
     def __init__(self, *, old: bool) -> None:
         if etree is None:
             raise errors.Failed(
-                "the Python module lxml is missing", remedy="install python3-lxml on both machines"
+                "the Python module lxml is missing", remedy=libraries.remedy("lxml")
             )
         self.old = old
         self.promoted = "Master" if old else "Promoted"

@@ -155,4 +155,6 @@ def remarks_before_binding(machine: Machine, sources: Sequence[str]) -> list[str
     if result.unknown:
         remarks.append("note: the DNS records for outgoing mail were not fully checked: "
                        + "; ".join(result.unknown))
+        if dns_records.NO_LIBRARIES in result.unknown:
+            remarks[-1] += f"; {dns_records.library_remedy()}"
     return remarks

@@ -11,6 +11,7 @@ from typing import Sequence
 
 import mailha
 from mailha.common import errors
+from mailha.node import libraries
 from mailha.pair.node import Node, shell
 from mailha.pair.software import install_hint
 from mailha.site.inventory import Inventory
@@ -30,8 +31,10 @@ TOOLS = {
 }
 """The programs that each machine needs, and their Debian packages."""
 
-HAS_LXML = """$(sed -n '1s/^#!//p' $(command -v mailha)) -c 'import lxml.etree'"""
-"""Asks mailha's own interpreter, which is in a virtual environment if pip has installed it."""
+INTERPRETER = """sed -n '1s/^#!//p' $(command -v mailha)"""
+"""Prints mailha's own interpreter, which is in a virtual environment if pip has installed it."""
+
+HAS_LXML = f"$({INTERPRETER}) -c 'import lxml.etree'"
 
 _NOT_MOUNTED = 1
 
@@ -46,6 +49,12 @@ def require_tools(nodes: Sequence[Node]) -> None:
     for node in nodes:
         missing = [package for program, package in TOOLS.items() if not node.has_program(program)]
         if not node.succeeds(shell(HAS_LXML)):
+            python = node.attempt(shell(INTERPRETER)).stdout.strip().partition(" ")[0]
+            if python and not libraries.is_system_python(python):
+                raise errors.Failed(
+                    f"{node.name} is missing the Python library lxml",
+                    remedy=f"on {node.name}, {libraries.remedy('lxml', python=python)}",
+                )
             missing.append("python3-lxml")
         if missing:
             raise errors.Failed(

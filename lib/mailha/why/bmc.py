@@ -19,6 +19,7 @@ from mailha.cluster.devices import devices
 from mailha.common import errors
 from mailha.fencing import secrets
 from mailha.fencing.deadline import Deadline
+from mailha.node import libraries
 from mailha.node.commands import ChildTimedOut
 from mailha.node.machine import Machine
 
@@ -234,8 +235,7 @@ def _import_pyghmi(protocol: str) -> Any:
     try:
         return importlib.import_module(f"pyghmi.{protocol}.command")
     except ImportError:
-        raise errors.Failed("pyghmi is not installed",
-                            remedy="install the python3-pyghmi package") from None
+        raise errors.Failed("pyghmi is not installed", remedy=libraries.remedy("pyghmi")) from None
 
 
 def _parse_event(entry: Mapping[str, Any]) -> BmcEvent:
