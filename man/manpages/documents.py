@@ -9,8 +9,8 @@ from typing import Sequence
 from manpages import markdown, page
 
 from mailha.agent import loading
-from mailha.agent.declaration import Agent
-from mailha.fencing.declaration import FenceAgent, FenceOption
+from mailha.agent.declaration import Agent, Parameter
+from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
 from mailha.products.catalog import MAIL_SERVERS
 
 HEAD = """\
@@ -31,8 +31,22 @@ these runbooks with its own names, and further ones, such as its upgrade:
 
 PARAMETERS = """\
 # Agents and parameters
-`man ocf_mailha_cyrus`, `man fence_ipmi` and so on explain each parameter, and give its default.
-So do `crm ra info ocf:mailha:cyrus` and `pcs resource describe ocf:mailha:cyrus`.
+The resource agents are in `/usr/lib/ocf/resource.d/mailha`, and the fence agents in `/usr/sbin`.
+[by-hand.md](by-hand.md) shows how to build a cluster with them.
+
+Each agent has a manual page, such as `man ocf_mailha_cyrus` or `man fence_ipmi`. The cluster shells
+describe it too: `crm ra info ocf:mailha:cyrus`, `pcs resource describe ocf:mailha:cyrus`.
+"""
+
+FENCE_AGENTS = """
+## All fence agents
+These are the names for the cluster configuration. On the command line, `password_script` is
+`--password-script`, and so on. Every device needs the address (`ip`) and a way to log in.
+"""
+
+TABLE_HEAD = """
+| parameter | default | purpose |
+|---|---|---|
 """
 
 
@@ -63,20 +77,21 @@ def runbooks() -> str:
 
 
 def parameters() -> str:
-    """Return the purpose of each agent, and the names of its parameters."""
+    """Return the purpose of each agent, and the default and purpose of its parameters."""
     text = HEAD.format(source="the declaration of the agent") + PARAMETERS
     for name in _names("agents"):
         agent: Agent = loading.declaration(name)
-        names = ", ".join(f"`{parameter.name}`" for parameter in agent.parameters)
-        text += f"\n## ocf:mailha:{name}\n{agent.short}.\n\n{names}\n"
+        text += f"\n## ocf:mailha:{name}\n{agent.short}.\n{_parameters(agent.parameters)}"
     agents: list[FenceAgent] = [loading.declaration(name) for name in _names("fence")]
     common = list(agents[0].options)
     for fence_agent in agents:
         common = [option for option in common if option in fence_agent.options]
-    text += f"\n## All fence agents\n{_options(common)}\n"
+    text += FENCE_AGENTS + _options(common)
     for fence_agent in agents:
         specific = [option for option in fence_agent.options if option not in common]
-        text += f"\n## {fence_agent.name}\n{fence_agent.short}.\n\n{_options(specific)}\n"
+        text += f"\n## {fence_agent.name}\n{fence_agent.short}.\n"
+        text += "It also has [the parameters of all fence agents](#all-fence-agents).\n"
+        text += _options(specific)
     return text
 
 
@@ -90,6 +105,49 @@ def _names(folder: str) -> list[str]:
     return sorted(path.name for path in (page.CHECKOUT / folder).iterdir() if path.is_file())
 
 
+def _parameters(declared: Sequence[Parameter]) -> str:
+    """Return the table of a resource agent's parameters."""
+    text = TABLE_HEAD
+    for parameter in declared:
+        # Some descriptions only explain the values, so the summary has to precede them.
+        purpose = f"*{_escape(parameter.short)}*<br>{_escape(parameter.long)}"
+        text += _row(parameter, purpose)
+    return text
+
+
 def _options(options: Sequence[FenceOption]) -> str:
-    """Return the names of the options that have an effect."""
-    return ", ".join(f"`{option.name}`" for option in options if not option.why_ignored)
+    """Return the table of a fence agent's options, and the names of those without an effect."""
+    text = TABLE_HEAD
+    ignored = []
+    for option in options:
+        if option.why_ignored:
+            ignored.append(option.name)
+            continue
+        purpose = f"{_escape(option.short)}."
+        choices = ACTIONS if option.name == "action" else option.choices
+        if choices:
+            purpose += f" One of {_as_code(choices)}."
+        if option.obsoletes:
+            purpose += f" Also called {_as_code(option.obsoletes)}."
+        text += _row(option, purpose)
+    if ignored:
+        text += f"\nAccepted for compatibility, but without effect: {_as_code(ignored)}.\n"
+    return text
+
+
+def _row(parameter: Parameter | FenceOption, purpose: str) -> str:
+    """Return the table row of a parameter."""
+    default = "**required**" if parameter.required else "not set"
+    if parameter.default:
+        default = f"`{parameter.default}`"
+    cells = [cell.replace("|", r"\|") for cell in (f"`{parameter.name}`", default, purpose)]
+    return f"| {' | '.join(cells)} |\n"
+
+
+def _escape(text: str) -> str:
+    """Return plain text as one line of Markdown."""
+    return re.sub(r"[\\*<\[`]", r"\\\g<0>", " ".join(text.split()))
+
+
+def _as_code(names: Sequence[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
