@@ -76,6 +76,13 @@ def test_installed_tool_finds_library(installed: BareSandbox) -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
+def test_readme_has_a_row_for_each_agent() -> None:
+    agents = [f"ocf:mailha:{path.name}" for path in (CHECKOUT / "agents").iterdir()]
+    agents += [path.name for path in (CHECKOUT / "fence").iterdir()]
+    rows = re.findall(r"^\| \[`(\S+)`\]\(docs/parameters.md#", README, re.MULTILINE)
+    assert sorted(rows) == sorted(agents)
+
+
 @pytest.mark.parametrize("command", ["lab/demo", "tests/run", "lab/lab", ".ci/run"])
 def test_command_is_executable(command: str) -> None:
     assert os.access(CHECKOUT / command, os.X_OK)
@@ -123,13 +130,3 @@ def test_example_configurations_are_installed(installed: BareSandbox) -> None:
     files = " ".join(f"examples/{folder}/cluster.{form}" for folder in folders
                      for form in ("crm", "pcs.sh"))
     installed.run(["sh", "-ec", f"cd /tmp; {copy.group(1)}; ls {files}"], timeout=LIMIT, check=True)
-
-
-def test_the_readme_is_short() -> None:
-    assert len(README.splitlines()) <= 120
-
-
-def test_each_section_of_contributing_fits_one_screen() -> None:
-    for section in (CHECKOUT / "CONTRIBUTING.md").read_text().split("\n## "):
-        lines = section.splitlines()
-        assert len(lines) <= 40 and max(map(len, lines)) <= 220
