@@ -14,7 +14,7 @@ import sys
 
 SYSTEM_PYTHON = "/usr/bin/python3"
 
-PACKAGES = {
+PACKAGES: dict[str, dict[str, str]] = {
     "/usr/bin/apt": {"pyspf": "python3-spf"},
     "/usr/bin/zypper": {},
     "/usr/bin/dnf": {"dnspython": "python3-dns"},
