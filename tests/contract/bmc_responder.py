@@ -38,6 +38,7 @@ DEFAULTS: Dict[str, Any] = {
     "kg": "",                   # hexadecimal
     "suites": [17, 3],
     "ipmi15": False,            # does not support IPMI 2.0
+    "only_ipmi20": False,       # offers no login by IPMI 1.5
     "silent": False,            # never replies
     "echo": False,              # sends each datagram back
     "garbage": False,           # replies with random bytes
@@ -181,6 +182,8 @@ class Responder:
         support = 0x16 if self.settings["ipmi15"] else 0x96
         kg = 0x20 if self.settings["kg"] else 0
         data = bytes([1, support, 0x04 | kg, 0x01 if self.settings["ipmi15"] else 0x03, 0, 0, 0, 0])
+        if self.settings["only_ipmi20"]:
+            data = bytes([1, 0x80, 0x04 | kg, 0x02, 0, 0, 0, 0])
         code = self._code("capabilities_code")
         answer = self._message(message, code, b"" if code else data)
         self.send(HEADER + bytes(9) + bytes([len(answer)]) + answer, sender)
@@ -191,7 +194,9 @@ class Responder:
         length, = struct.unpack_from("<H", datagram, 14)
         body = datagram[16:16 + length]
         time.sleep(self.settings["slow_steps"].get(str(kind), 0))
-        if kind == 0x10:
+        if kind == 0 and body[5:6] == b"\x54":
+            self._list_suites(body, sender)
+        elif kind == 0x10:
             self._open(body, sender)
         elif kind == 0x12:
             self._rakp1(body)
@@ -201,6 +206,14 @@ class Responder:
             self._request(self.sessions[number], datagram, body)
 
     # The login
+
+    def _list_suites(self, message: bytes, sender: Any) -> None:
+        """Answer "get channel cipher suites", which ipmitool asks before its login."""
+        data = bytes([1])
+        for (authentication, integrity, encryption), suite in ALGORITHMS.items():
+            if suite in self.settings["suites"]:
+                data += bytes([0xc0, suite, authentication, 0x40 | integrity, 0x80 | encryption])
+        self._plain(0, self._message(message, 0, data), sender)
 
     def _open(self, body: bytes, sender: Any) -> None:
         console, = struct.unpack_from("<I", body, 4)

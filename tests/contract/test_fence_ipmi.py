@@ -14,8 +14,18 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
+from xml.etree import ElementTree
 
 import pytest
+import runbooks
+import sample_sites
+
+from mailha.pair.cluster import MODIFY
+from mailha.site import render_fencing
+from mailha.site.devices import BMC_PASSWORD
+from mailha.site.patch import Patch
+from mailha.steps.bmc import probe
 
 AGENT = "/usr/sbin/fence_ipmi"
 LIBRARY = "/usr/lib/ocf/lib/mailha"
@@ -261,6 +271,61 @@ def test_running_agent_survives_removal_of_its_library(host, make_bmc):
         host.run(["mv", "/away", LIBRARY], timeout=LIMIT, check=True)
     assert (agent.returncode, output) == (0, b"Success: Powered OFF\n")
     assert_proven(bmc.events())
+
+
+def write_devices_of_setup(host, bmcs):
+    """Let setup probe the BMC of each node, and write its fence devices to /cib.xml."""
+    def attempt(argv, timeout):
+        result = host.run(argv, timeout=timeout)
+        return SimpleNamespace(code=result.returncode, stdout=result.stdout, stderr=result.stderr)
+
+    script = host.path(BMC_PASSWORD)
+    script.parent.mkdir(exist_ok=True)
+    script.write_text("#!/bin/sh\necho secret\n")
+    script.chmod(0o700)
+    peer, patch = SimpleNamespace(name="peer", attempt=attempt), Patch(old=False)
+    fencing = {node: [probe(peer, node, bmc.address, "admin")] for node, bmc in bmcs.items()}
+    render_fencing.add_to_new_pair(patch, sample_sites.site(fencing=fencing))
+    on_cib_file(host, f"cibadmin --empty >/cib.xml; {' '.join(MODIFY)}", str(patch))
+
+
+def on_cib_file(host, script, text=""):
+    host.run(["env", "CIB_file=/cib.xml", "sh", "-euc", script], input=text, timeout=LIMIT,
+             check=True)
+
+
+def device_of(host, node):
+    """Return the agent and the parameters of a node's fence device in /cib.xml."""
+    device = ElementTree.parse(host.path("/cib.xml")).find(f".//primitive[@id='fence_{node}']")
+    pairs = device.findall("instance_attributes/nvpair")
+    return device.get("type"), {pair.get("name"): pair.get("value") for pair in pairs}
+
+
+def power_off(host, agent, parameters):
+    """Call an agent as Pacemaker does, which keeps the parameters pcmk_* to itself."""
+    passed = {name: value for name, value in parameters.items() if not name.startswith("pcmk_")}
+    return host.run([f"/usr/sbin/{agent}"], input=as_lines({**passed, "action": "off"}),
+                    timeout=LIMIT)
+
+
+def test_fence_ipmilan_fences_without_ipmi_15_only_after_the_runbook(host, make_bmc):
+    bmcs = {node: make_bmc(address=address, port=623, only_ipmi20=True)
+            for node, address in (("alice", "127.0.0.2"), ("bob", "127.0.0.3"))}
+    write_devices_of_setup(host, bmcs)
+    agent, parameters = device_of(host, "bob")
+    assert agent == "fence_ipmi"
+    del parameters["node"], parameters["race_delay"]
+    assert power_off(host, "fence_ipmilan", parameters).returncode == 1
+    assert not bmcs["bob"].events("command")
+
+    on_cib_file(host, runbooks.script("uninstall.ipmilan"))
+    for node, bmc in bmcs.items():
+        agent, parameters = device_of(host, node)
+        assert agent == "fence_ipmilan" and ("pcmk_delay_base" in parameters) is (node == "bob")
+        result = power_off(host, agent, parameters)
+        # The agent warns of each parameter that it does not know.
+        assert result.returncode == 0 and "unknown option" not in result.stderr, result.stderr
+        assert not bmc.events()[-1]["power"]
 
 
 def test_every_action_with_ipmi_sim(host):

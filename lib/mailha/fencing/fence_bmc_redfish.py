@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """fence_bmc_redfish: control a node's power through Redfish, for BMCs that have IPMI disabled.
 
-The options are those of fence_redfish, so existing definitions keep working. fence_redfish either
+The options are those of fence_redfish, but ssl_insecure has no effect. fence_redfish either
 rejects a self-signed certificate or accepts any certificate, so this agent adds two options to
 verify one: certificate_sha256 and ca_file.
 

@@ -101,8 +101,9 @@ second apart, in one session. The command is repeated while the node stays on. W
 even under Pacemaker, either the node is off or the agent reports the reason in one line: wrong
 password, insufficient privilege, BMC unreachable, node still on, and so on. A reboot then tries for
 up to 10 more seconds to power the node on. The agent replaces fence_ipmilan: in a working
-definition, only the agent name needs to change. Set node to the name of the cluster node that this
-BMC belongs to; the agent then refuses to act on any other node.
+definition, only the agent name needs to change, if the BMC has IPMI 2.0 with cipher suite 3 or 17
+and target is not set. Set node to the name of the cluster node that this BMC belongs to; the agent
+then refuses to act on any other node.
 """,
     vendor_url="https://www.intel.com/content/www/us/en/products/docs/servers/ipmi/"
                "ipmi-home.html",

@@ -2,7 +2,7 @@
 """fence_racadm: control a Dell server's power with racadm on its iDRAC, over SSH.
 
 This agent is for sites that disable IPMI because IPMI gives a password hash to any client. The
-options are those of fence_drac5, so existing definitions keep working.
+options are those of fence_drac5, but the host key must be known, and telnet is refused.
 
 The power command and all the readings that verify it use a single interactive session, which iDRAC
 6 to 9 all provide over SSH. `ssh HOST racadm ...` would log in for every command, but a power-off
