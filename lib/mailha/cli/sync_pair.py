@@ -13,10 +13,10 @@ from mailha.sync import pairing, peers
 
 DESCRIPTION = """\
 Pair this node with NODE: exchange the replication keys and the host keys of both SSH servers. Each
-key may only run 'mailha sync receive'. If you specify only NODE, the command logs in to NODE once
-as root, with your key or password, and configures both nodes. If you cannot log in, run --offer on
-each node and pass the printed line to --accept on the other node. After you replace a node, pair it
-again."""
+key may copy the configuration and run a fixed list of mailha's commands; one of them grants tasks a
+temporary root login. If you specify only NODE, the command logs in to NODE once as root, with your
+key or password, and configures both nodes. If you cannot log in, run --offer on each node and pass
+the printed line to --accept on the other node. After you replace a node, pair it again."""
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
