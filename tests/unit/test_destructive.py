@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""docs/destructive.md names each place in setup and the tasks that deletes or overwrites.
+"""Each place in setup and the tasks that deletes or overwrites has a row in docs/destructive.md.
+
+destructive.ini assigns the places to the rows.
 
 A place is a function, class or constant at the top level of a module. The search knows the calls
 and commands below; add to them when the library begins to use another one.
 """
 
 import ast
+import configparser
 import importlib
 import re
 from pathlib import Path
@@ -14,6 +17,7 @@ import pytest
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 LIBRARY = CHECKOUT / "lib/mailha"
+PLACES = "tests/unit/destructive.ini"
 FILES = ("steps/*.py", "tasks/**/*.py", "pair/*.py", "site/**/*.py", "flow/*.py", "status/*.py",
          "cli/*.py", "agent/install.py")
 
@@ -86,24 +90,34 @@ def places_in_the_code():
                     yield f"{path}: {name}"
 
 
-def rows():
-    lines = (CHECKOUT / "docs/destructive.md").read_text().splitlines()
-    return [line.strip("| ").split(" | ") for line in lines if line.startswith("| `")]
+def sections():
+    parser = configparser.ConfigParser()
+    parser.read_string((CHECKOUT / PLACES).read_text())
+    return {title: dict(parser[title]) for title in parser.sections()}
 
 
-def test_each_destructive_place_has_a_row_with_its_proof():
+def test_each_destructive_place_is_assigned_to_a_row():
     listed = set()
-    for places, _what, _proof, _tests in rows():
-        for module, names in re.findall(r"`(\S+): ([^`]+)`", places):
+    for section in sections().values():
+        del section["tests"]
+        assert section
+        for module, names in section.items():
             listed.update(f"{module}: {name}" for name in names.split())
     actual = set(places_in_the_code())
-    assert not actual - listed, f"add to docs/destructive.md: {sorted(actual - listed)}"
-    assert not listed - actual, f"remove from docs/destructive.md: {sorted(listed - actual)}"
+    assert not actual - listed, f"add to {PLACES}: {sorted(actual - listed)}"
+    assert not listed - actual, f"remove from {PLACES}: {sorted(listed - actual)}"
+
+
+def test_the_manual_has_each_row_with_its_proof():
+    page = (CHECKOUT / "docs/destructive.md").read_text()
+    rows = re.findall(r"^\| (.+) \| \S.* \|$(?!\n\|---)", page, re.MULTILINE)
+    assert sorted([*rows, "nothing"]) == sorted(sections())
 
 
 def test_each_row_names_tests_that_exist():
-    for *_, tests in rows():
-        for name in tests.split(", "):
+    for section in sections().values():
+        assert section["tests"]
+        for name in section["tests"].split():
             assert list(CHECKOUT.glob(f"tests/*/test_{name}.py")), name
 
 
