@@ -23,7 +23,7 @@ from twonode.plan import BMC_PASSWORD, BMC_USER
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 PREVIOUS_RELEASE = "75226eb2"
 
@@ -153,7 +153,6 @@ def test_configuration_and_mail_move_to_the_other_release(lab, traffic, caller):
     switch_over(lab, traffic, caller)
 
 
-@pytest.mark.release
 def test_standby_with_this_release_takes_over_after_a_power_cut(lab, traffic):
     traffic.cut_power(lab, "alice")
     wait_for_pair(lab)
@@ -181,7 +180,6 @@ def test_original_answers_change_nothing(lab):
     assert sh(lab, "alice", f"{MAIL}; {STATE}") == before
 
 
-@pytest.mark.release
 def test_new_node_timeout_applies_without_restart(lab):
     before = sh(lab, "alice", f"{MAIL}; pidof corosync; corosync-cmapctl runtime.members.")
     assert "not a whole number of seconds from 1 to 20" in refused(lab, "node-timeout: 3000")
@@ -204,7 +202,6 @@ def test_stolen_pairing_key_gives_no_login(lab):
     assert sh(lab, "bob", "cat /root/.ssh/authorized_keys") == before
 
 
-@pytest.mark.release
 def test_inapplicable_answer_is_an_error(lab):
     assert "the answer 'disk' cannot be applied" in refused(lab, "disk: drbd", f"address: {NEW}")
     assert "198.51.100.1 is already in use" in refused(lab, "address: 198.51.100.1")
@@ -216,7 +213,6 @@ def test_inapplicable_answer_is_an_error(lab):
     sh(lab, "alice", "systemctl stop bound")
 
 
-@pytest.mark.release
 def test_address_change_resumes_and_applies_everywhere(lab):
     sh(lab, "alice", f"echo 'server = {ADDRESS}' >/etc/webmail.conf; "
        f"echo '{ADDRESS} imap.town.example' >>/etc/hosts; mailha sync push")
@@ -238,7 +234,6 @@ def test_address_change_resumes_and_applies_everywhere(lab):
     assert check(lab, "bob").returncode == 0
 
 
-@pytest.mark.release
 def test_manual_address_change_is_reported_and_completed(lab):
     sh(lab, "alice", f"crm_resource -r dovecot_ip -p ip -v {ADDRESS}; crm_resource --wait")
     Dns.address = ADDRESS
@@ -267,7 +262,6 @@ def test_ipv6_address_is_added_without_restart(lab):
        "postconf -c /etc/postfix-out -e inet_protocols=all")
 
 
-@pytest.mark.release
 def test_ipv6_address_on_wrong_node_is_reported_and_fixed(lab):
     sh(lab, "alice", "cibadmin --delete-all --force --xpath "
        "'//constraints/*[contains(@id, \"dovecot_ip6\")]'; "
@@ -279,7 +273,6 @@ def test_ipv6_address_on_wrong_node_is_reported_and_fixed(lab):
     assert check(lab, "alice").returncode == 0
 
 
-@pytest.mark.release
 def test_wrong_bmc_value_changes_nothing_and_fences_no_node(lab):
     serve_bmc(lab, "alice", ALIAS_OF_ALICE)
     serve_bmc(lab, "bob", MOVED_BMC)
@@ -295,7 +288,6 @@ def test_wrong_bmc_value_changes_nothing_and_fences_no_node(lab):
                      for node in lab.plan.nodes]
 
 
-@pytest.mark.release
 def test_bmcs_get_new_address_user_and_password(lab):
     for address in (lab.plan.bmc_address("alice"), MOVED_BMC):
         lab.client(*bmc.client_command(address, ["user", "set", "password", "2", "rotated"]),
@@ -322,7 +314,6 @@ def test_both_addresses_follow_a_switchover(lab):
     local_mail_arrives(lab, "alice", "bob", "switched")
 
 
-@pytest.mark.release
 def test_undo_asks_first_and_needs_the_other_node(lab):
     assert "[open] alice: stop and disable the cluster" in call_setup(
         lab, "bob", "--undo", "--dry-run").stdout
@@ -334,7 +325,6 @@ def test_undo_asks_first_and_needs_the_other_node(lab):
     assert lab.online("bob") == {"alice", "bob"}
 
 
-@pytest.mark.release
 def test_undo_leaves_one_server_that_survives_reboot(lab, traffic):
     sh(lab, "bob", "redis-cli set learnt late; postconf -e defer_transports=lmtp; postfix reload; "
        "printf 'Subject: queued\\n\\nx\\n' | sendmail bert@town.example")
@@ -366,7 +356,6 @@ def test_undo_leaves_one_server_that_survives_reboot(lab, traffic):
     local_mail_arrives(lab, "alice", "bob", "retired")
 
 
-@pytest.mark.release
 def test_services_need_the_mail_disk_after_undo(lab):
     sh(lab, "bob", "systemctl stop mail-site; mv /dev/san-mail /dev/away; mkdir /dev/san-mail")
     assert not succeeds(lab, "bob", "findmnt /var/vmail")

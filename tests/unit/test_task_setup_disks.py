@@ -45,6 +45,18 @@ def test_mirror_is_created_once(finished):
     assert pair.bob.disks["/dev/drbd0"].medium.file_system_size == 20 << 30
 
 
+def test_setup_waits_until_the_standby_has_the_whole_disk():
+    pair = FakePair()
+    for machine in (pair.alice, pair.bob):
+        disks.add_volume_group(machine, "data")
+    prepare(pair, "data:20G")
+    assert pair.bob.drbd.disk == "Inconsistent"
+    site = sample_sites.site(mirror=drbd.NAME, active="alice")
+    with pair.nodes() as (alice, bob):
+        runner.run([drbd.WaitForMirror(alice, Pair(site, alice, bob))], print)
+    assert pair.bob.drbd.disk == "UpToDate"
+
+
 def test_shared_disk_is_not_mirrored():
     pair = FakePair()
     disks.add_shared(pair, "/dev/sdb")
