@@ -117,7 +117,7 @@ fetch_missing() {
 
 # Runs in the background until it is killed, or this program has ended.
 show_progress() {
-    while sleep "$PROGRESS_INTERVAL" >/dev/null 2>&1 && [ -d /proc/$$ ]; do
+    while /bin/sleep "$PROGRESS_INTERVAL" >/dev/null 2>&1 && [ -d /proc/$$ ]; do
         say "apt-get is still working"
     done
 }
@@ -203,7 +203,8 @@ forbid_starting() {
 }
 
 clean_up_after_fetch() {
-    [ -z "${progress:-}" ] || kill "$progress" 2>/dev/null || :
+    # A subshell that has just started would lose a SIGTERM, for which it has inherited a trap.
+    [ -z "${progress:-}" ] || kill -KILL "$progress" 2>/dev/null || :
     progress=
     rm -f "$apt_log" "$apt_log.lists" "$POLICY.$$"
     [ -z "${our_policy:-}" ] || rm -f "$POLICY"

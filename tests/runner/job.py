@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -15,6 +14,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple, Sequence
 
+import this_host
 from runner.plugin import Result
 
 CHECKOUT = Path(__file__).resolve().parents[2]
@@ -34,8 +34,6 @@ TESTS_FAILED = 1
 COLLECTION_FAILED = 2
 NO_TESTS = 5
 """Exit codes of pytest."""
-
-MEMORY = "/dev/shm"
 
 CORE = 10
 """The load that keeps one core busy."""
@@ -113,8 +111,10 @@ class Process:
         self._unfinished_line = b""
         self._output = self._files.enter_context(tempfile.TemporaryFile())
         environment = {**os.environ, **ENVIRONMENT}
-        if job.in_memory and _has_room(MEMORY):
-            directory = tempfile.TemporaryDirectory(prefix="mailha-", dir=MEMORY)
+        if job.in_memory:
+            directory = tempfile.TemporaryDirectory(
+                prefix="mailha-", dir=this_host.memory_directory()
+            )
             environment["TMPDIR"] = self._files.enter_context(directory)
         if job.suite:
             environment["LAB_SUITE"] = job.suite
@@ -152,7 +152,3 @@ class Process:
         with self._files:
             self._output.seek(0)
             return self._output.read().decode(errors="replace")
-
-
-def _has_room(directory: str) -> bool:
-    return os.access(directory, os.W_OK) and shutil.disk_usage(directory).free >= 512 << 20

@@ -22,7 +22,15 @@ ALL = "not release"
 
 QUICK_JOURNEY = "short"
 
-QUICK_CONTRACT = ("agents", "fence_agents", "fence_ipmi", "agent_process", "executables")
+QUICK_CONTRACT = (
+    "agents",
+    "fence_agents",
+    "fence_ipmi",
+    "fence_racadm",
+    "fence_libvirt",
+    "agent_process",
+    "executables",
+)
 """The files of tests/contract that `tests/run` has time for."""
 
 ANYWHERE = (

@@ -13,9 +13,12 @@ import ssl
 import subprocess
 import threading
 
+import this_host
+
 
 def make_certificates(directory):
     """Write ca.pem, and return a server's TLS context whose certificate is for 127.0.0.1."""
+    this_host.require("openssl")
     request = ["openssl", "req", "-x509", "-nodes", "-days", "2", "-newkey", "ec", "-pkeyopt",
                "ec_paramgen_curve:prime256v1"]
     for options in ("-subj /CN=ca -keyout ca.key -out ca.pem -addext keyUsage=keyCertSign",

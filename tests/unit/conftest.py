@@ -6,12 +6,14 @@ from __future__ import annotations
 import itertools
 import os
 import shutil
+import signal
 import tempfile
 from pathlib import Path
 from typing import Any, Callable, Iterator
 
 import bluemind_node
 import pytest
+import this_host
 from hypothesis import Phase, settings
 from kopano_node import Node, prepare
 
@@ -22,6 +24,12 @@ settings.register_profile("quick", max_examples=int(os.environ.get("MAILHA_EXAMP
                           deadline=None, database=None,
                           phases=(Phase.explicit, Phase.generate, Phase.shrink))
 settings.load_profile("quick")
+
+# A shell's background job ignores SIGINT, and nohup ignores SIGHUP. A child that a test interrupts
+# would inherit that, and never end. A handler is not inherited.
+for _signal in (signal.SIGINT, signal.SIGHUP):
+    if signal.getsignal(_signal) == signal.SIG_IGN:
+        signal.signal(_signal, lambda number, frame: None)
 
 _numbers = itertools.count()
 
@@ -102,9 +110,5 @@ def memory(tmp_path: Path) -> Iterator[Path]:
 
     Its data survives a killed process. Before Linux 6.6, tmpfs has no user extended attributes.
     """
-    shm = Path("/dev/shm")
-    if not os.access(shm, os.W_OK):
-        yield tmp_path
-        return
-    with tempfile.TemporaryDirectory(dir=shm) as directory:
+    with tempfile.TemporaryDirectory(dir=this_host.memory_directory() or tmp_path) as directory:
         yield Path(directory)

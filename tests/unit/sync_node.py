@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Callable, Iterable
 
 import cli_machine
+import this_host
 from cli_machine import CliResult
 
 from mailha.node.machine import Machine
@@ -73,6 +74,7 @@ def replicate(source: SyncNode, target: SyncNode, paths: Iterable[str] = (EVERYT
     files: False to send only the request. between: called after the scan, before rsync.
     more: further fields of the request.
     """
+    this_host.require("rsync")
     selection = more.pop("selection", Selection(["/etc"]))
     request = SyncRequest(RESOURCE, source.root.name, selection, generation, session,
                           whole=frozenset(paths), **more)

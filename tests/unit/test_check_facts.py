@@ -8,6 +8,7 @@ import subprocess
 from types import SimpleNamespace
 
 import pytest
+import this_host
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.check import certificates, logins
@@ -86,6 +87,7 @@ def test_node_without_postfix_queries_no_list():
     ("/etc/postfix/main.cf", "smtpd_tls_cert_file = {}"),
     ("/etc/postfix/main.cf", "smtpd_tls_chain_files = /etc/key.pem, {}")])
 def test_certificate_expiry_is_read_from_its_file(tmp_path, file, line):
+    this_host.require("openssl")
     node = FakeMachine()
     certificate = str(tmp_path / "mail.pem")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",

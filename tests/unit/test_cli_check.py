@@ -8,6 +8,7 @@ import os
 import socket
 
 import pytest
+import this_host
 from cli_machine import call, widest
 from configurations import Pacemaker, configuration
 from fake_machine import FakeMachine, FakeUnit
@@ -321,6 +322,7 @@ def test_slow_node_is_not_reported_as_unpaired(node):
                          ids=["frozen", "stopped"])
 def test_paired_node_without_a_working_sshd_is_unknown(node, monkeypatch, listens, reason):
     """The real ssh times out by itself, long before mailha would kill it."""
+    this_host.require(ssh.PROGRAM)
     monkeypatch.setattr(ssh, "CONNECT_TIMEOUT", 1)
     node.children.answer([ssh.PROGRAM], function=lambda ran: Children().run(
         ran.argv, timeout=60, accept=range(256)))

@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import this_host
 from cli_machine import call, node
 
 from mailha.cli.main import COMMANDS
@@ -39,6 +40,7 @@ def test_a_machine_without_a_cluster_has_no_nodes():
 
 
 def test_bash_completes_commands_verbs_options_and_files(tmp_path):
+    this_host.require("bash", "/usr/bin/python3")
     (tmp_path / "cluster.crm").touch()
     typed = ("gua\tof\t--f\t", "guards on --product=kop\t", "prove clu\t")
     # Ctrl-A goes to the beginning of the line.

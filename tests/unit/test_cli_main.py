@@ -228,6 +228,10 @@ def test_closed_standard_files_do_not_change_the_exit_code(arguments: str, descr
 
 # The location of the library
 
+NO_SITE_PACKAGES = "-S"
+"""An option of Python that hides a mailha which pip has installed."""
+
+
 def test_program_works_through_a_symlink(tmp_path: Path) -> None:
     (tmp_path / "mailha").symlink_to(PROGRAM)
     assert run(tmp_path / "mailha", "--version").stdout == f"mailha {mailha.__version__}\n"
@@ -240,12 +244,12 @@ def test_program_in_another_root_loads_the_library_of_that_root(tmp_path: Path) 
     library.mkdir(parents=True)
     (library / "main.py").write_text("def main(): print('the other library')\n")
     (tmp_path / "link").symlink_to(program)
-    assert run(tmp_path / "link").stdout == "the other library\n"
+    assert run(NO_SITE_PACKAGES, tmp_path / "link").stdout == "the other library\n"
 
 
 def test_missing_library_is_reported(tmp_path: Path) -> None:
     shutil.copy(PROGRAM, tmp_path / "mailha")
-    result = run(tmp_path / "mailha", "--version")
+    result = run(NO_SITE_PACKAGES, tmp_path / "mailha", "--version")
     assert result.returncode == 1 and result.stderr.count("\n") == 1
     assert "cannot load the mailha library" in result.stderr and "install" in result.stderr
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Dict, List
 
 import pytest
+import this_host
 from twonode import preflight
 
 FRAGMENT = Path(__file__).resolve().parents[2] / "lab/fresh-machine.sh"
@@ -266,6 +267,7 @@ def test_old_kernel_is_reported(
 @pytest.mark.parametrize("entry", ["lab/demo", "tests/run", ".ci/run", "lab/fresh-machine.sh"])
 def test_scripts_are_posix_sh(entry: str) -> None:
     """dash has no arrays, no [[ and no local pipefail; a fresh Debian has dash."""
+    this_host.require("dash")
     path = FRAGMENT.parents[1] / entry
     result = subprocess.run(["dash", "-n", str(path)], timeout=LIMIT, stderr=subprocess.PIPE)
     assert result.stderr == b""

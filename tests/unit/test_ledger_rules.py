@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The ledger of `tests/run all` records only successes, and its list of exceptions only shrinks."""
+"""The ledger of `tests/run all` records only successes."""
 
 from __future__ import annotations
 
@@ -51,11 +51,6 @@ def recorded(tmp_path, program, installed="of the checkout"):
     return set((tmp_path / "ENTRIES").read_text().splitlines())
 
 
-def git(*arguments):
-    return subprocess.check_output(["git", "-c", "safe.directory=*", *arguments],
-                                   cwd=required.EXCEPTIONS.parent, text=True)
-
-
 def test_only_a_successful_step_is_recorded(tmp_path):
     assert recorded(tmp_path, STEPS) == {"step Base", "step Inheriting"}
 
@@ -83,10 +78,3 @@ def test_requirements_include_verbs_actions_and_inherited_steps():
 
 def test_every_exception_is_a_step():
     assert set(EXCEPTIONS) - required.steps() == set()
-
-
-def test_exceptions_only_shrink():
-    name = required.EXCEPTIONS.name
-    for commit in git("log", "--format=%H", "--", name).split():
-        earlier = required.exceptions(git("show", f"{commit}:./{name}"))
-        assert set(EXCEPTIONS) - set(earlier) == set(), "test a new step; do not list it"

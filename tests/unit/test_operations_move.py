@@ -7,6 +7,7 @@ import os
 import time
 
 import pytest
+import this_host
 from fake_machine import FakeMachine
 from scripted_node import ScriptedNode, interrupted_at_each_command
 
@@ -29,6 +30,7 @@ def scripted(outputs=()):
 
 def test_file_changed_during_the_first_copy_is_copied_again(tmp_path):
     """By default rsync skips a file with the same size and mtime."""
+    this_host.require("rsync")
     index, copied = tmp_path / "old/cyrus.index", tmp_path / "new/cyrus.index"
     index.parent.mkdir()
     index.write_text("before")
@@ -47,6 +49,7 @@ def test_file_changed_during_the_first_copy_is_copied_again(tmp_path):
 
 
 def test_machine_directories_are_not_copied(tmp_path):
+    this_host.require("rsync")
     for name in ("backup [1]/dump", "backup 1/dump"):
         (tmp_path / "srv" / name).parent.mkdir(parents=True)
         (tmp_path / "srv" / name).touch()

@@ -10,6 +10,7 @@ import subprocess
 import sys
 
 import pytest
+import this_host
 from fake_machine import FakeMachine
 
 import mailha
@@ -108,6 +109,7 @@ def test_key_wrapped_by_a_terminal_is_authorized(tmp_path):
 
 @pytest.mark.parametrize("fips, kind", [(False, "ssh-ed25519"), (True, "ecdsa-sha2-nistp256")])
 def test_setup_uses_ecdsa_if_fips_forbids_ed25519(tmp_path, monkeypatch, fips, kind):
+    this_host.require("ssh-keygen")
     if fips:
         (tmp_path / "ssh-keygen").write_text(
             '#!/bin/sh\ncase "$*" in *"-t ed25519"*) echo "not allowed in FIPS mode" >&2; exit 255'
@@ -132,6 +134,7 @@ def test_setup_uses_ecdsa_if_fips_forbids_ed25519(tmp_path, monkeypatch, fips, k
 
 def test_fingerprint_is_found_for_a_capitalized_name(tmp_path, monkeypatch):
     """Regression: ssh stores 'Bob' as 'bob', so no fingerprint was shown."""
+    this_host.require("ssh-keygen")
     subprocess.run(
         [
             "sh",

@@ -10,6 +10,7 @@ import sys
 import time
 
 import pytest
+import this_host
 
 from runner import job, parts
 from runner.job import CHECKOUT, Capacity, Job
@@ -154,6 +155,7 @@ def test_journey_ends_at_the_failed_stage_and_records_the_cpu_time(checkout):
 
 @pytest.mark.extended
 def test_interrupted_release_repeats_only_failed_unfinished_and_named_files(checkout):
+    this_host.require("git")
     checkout.add(
         cluster_good=RELEASE + PASSES, cluster_bad=RELEASE + NEEDS_FIX, slow=RELEASE + HANGS
     )

@@ -10,6 +10,7 @@ import subprocess
 import sys
 
 import pytest
+import this_host
 from fake_machine import FakeMachine
 
 import sample_sites
@@ -243,6 +244,7 @@ def test_two_power_supplies_are_one_level(site):
 
 
 def test_kvm_hosts_are_accessed_with_a_shared_key(site):
+    this_host.require("ssh-keygen")
     site.install("fence_libvirt", metadata("identity_file", "known_hosts_file", "password_script",
                                            "host_key_checking", required=("action",)))
     site.connect("alice", "mail-a", "192.0.2.1")
@@ -260,6 +262,7 @@ def test_kvm_hosts_are_accessed_with_a_shared_key(site):
 @pytest.mark.parametrize("comment, is_kept", [("mailha-fencing", False),
                                               ("my-mailha-fencing", True)])
 def test_only_the_key_from_setup_is_removed(site, comment, is_kept):
+    this_host.require("ssh-keygen")
     create_key(site.hosts[0], KEY, comment)
     devices.remove_secrets(site.hosts[0])
     assert site.hosts[0].exists(KEY) == is_kept

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import this_host
 from sync_node import RESOURCE, SyncNode, replicate
 
 from mailha.common import errors
@@ -206,6 +207,7 @@ def test_excluded_path_is_not_deleted(pair: Pair) -> None:
                                   "/var/lib/mailha/sync/config/state"])
 def test_receiver_enforces_the_never_list(pair: Pair, path: str) -> None:
     # A broken sender, or an attacker with its key, can send any request.
+    this_host.require("rsync")
     pair.alice.write("/etc/file", "1")
     request = SyncRequest(RESOURCE, "alice", Selection(["/etc", "/root", "/var/lib/mailha"]), 1)
     entry = next(iter(_scan(pair, "/etc/file").values()))
@@ -238,6 +240,7 @@ def test_malformed_request_is_refused(changes: dict[str, Any]) -> None:
     (["-l", "--delete"], None), (["-l", "--backup-dir", "/etc"], None), (["-l", "/etc"], None)])
 def test_rsync_accepts_only_the_options_of_a_sender(
         monkeypatch: pytest.MonkeyPatch, options: list[str], code: int | None) -> None:
+    this_host.require("rsync")
     commands: list[list[str]] = []
     monkeypatch.setattr(receiving.subprocess, "run", lambda argv, check: commands.append(argv) or
                         subprocess.CompletedProcess(argv, 0))

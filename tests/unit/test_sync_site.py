@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import this_host
 from sync_node import RESOURCE, SyncNode, replicate
 
 from mailha.common import errors
@@ -173,6 +174,7 @@ def test_former_active_node_keeps_its_own_files(alice: SyncNode, bob: SyncNode) 
 
 
 def test_system_file_with_an_unknown_owner_is_skipped(alice: SyncNode, bob: SyncNode) -> None:
+    this_host.require("rsync")
     alice.write("/etc/polkit-1/rules", "")
     request = start_sender(alice).make_request([EVERYTHING], 0)
     for path in ("/etc/polkit-1", "/etc/postfix"):

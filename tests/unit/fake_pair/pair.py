@@ -8,6 +8,7 @@ import os
 import shlex
 import tempfile
 
+import this_host
 from cli_machine import CliResult
 from fake_machine import FakeClock
 from fake_pair import registry
@@ -18,9 +19,7 @@ from mailha.pair.node import Node
 
 ADDRESSES = {"alice": "203.0.113.11", "bob": "203.0.113.12"}
 
-_DIRECTORY = tempfile.TemporaryDirectory(
-    prefix="fake-pair-", dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None
-)
+_DIRECTORY = tempfile.TemporaryDirectory(prefix="fake-pair-", dir=this_host.memory_directory())
 
 
 class PairClock(FakeClock):

@@ -4,20 +4,22 @@
 from __future__ import annotations
 
 import io
+import os
+from unittest import mock
 
 from fake_machine import FakeUnit
-from fake_pair.registry import failure, on, program, run_unchanged
+from fake_pair.registry import failure, on, program, remote, run_unchanged
 
 from mailha.agent.declaration import Call
 from mailha.node.sockets import ConnectionFailed
 from mailha.site import address_agent
 from mailha.site.address_move import AGENT, AddressMove
+from mailha.tasks.setup import routed_questions
 
 COMMAND, RESOURCE = "/usr/local/sbin/move-address", "dovecot_route"
 UNIT = f"mailha-address@{RESOURCE}.service"
 
 run_unchanged(
-    "routed_questions.validate_command",
     "routed.move_here",
     "routed.cancel",
     "routed.wait_for_arrival",
@@ -104,3 +106,10 @@ def start_agent(machine, resource):
 @on("stop", AGENT)
 def stop_agent(machine, resource):
     _call(machine, resource, "stop")
+
+
+@remote("routed_questions.validate_command")
+def validate_command(machine, path):
+    """Root's files on a fake machine belong to the user who runs the tests."""
+    with mock.patch("os.geteuid", return_value=os.stat(machine.root).st_uid):
+        return routed_questions._validate_command(machine, path)
