@@ -12,6 +12,8 @@ from typing import Iterator
 import pytest
 from chassis import orders
 from labs import SUITE, keep
+from waiting import wait_for
+from whole_sites import succeeds
 
 from failover import configuration
 from failover.behind_postfix import ADDRESS, IMAP_PORT
@@ -48,16 +50,16 @@ def run_on_alice(pair: Cluster, script: str) -> None:
     assert not re.search("warning|error", output, re.IGNORECASE), output
 
 
-def test_group_starts_and_stonith_admin_resets_the_node(pair: Cluster) -> None:
+def test_stonith_admin_resets_the_node_and_the_group_starts(pair: Cluster) -> None:
     device = commands("pcs stonith create")
     run_on_alice(pair, device)
     run_on_alice(pair, device.replace("bob", "alice").replace("192.0.2.125", "192.0.2.126"))
 
-    group = commands("crm configure")
-    pair.resources = configuration.resources(group)
-    assert pair.resources
-    run_on_alice(pair, group)
-    assert pair.wait_until("the group runs", pair.all_run).failures == 0
+    for node in pair.lab.plan.nodes:
+        wait_for(
+            "the device",
+            lambda: succeeds(pair.lab, "alice", f"crm_mon -1 | grep 'fence_{node}.*Started'"),
+        )
 
     begin = time.time()
     run_on_alice(pair, commands("stonith_admin"))
@@ -65,6 +67,11 @@ def test_group_starts_and_stonith_admin_resets_the_node(pair: Cluster) -> None:
     assert orders(pair.lab, "bob", begin) == reset
     assert orders(pair.lab, "alice", begin) == []
 
+    group = commands("crm configure")
+    pair.resources = configuration.resources(group)
+    assert pair.resources
+    run_on_alice(pair, group)
     pair.wait_until("the group runs on alice", lambda: pair.survivor_runs("alice"))
+    assert not succeeds(pair.lab, "alice", "crm_mon -1f | grep fail-count")
     with pair.connect(ADDRESS, IMAP_PORT, 60) as client:
         assert client.recv(4) == b"* OK"

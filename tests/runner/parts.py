@@ -90,7 +90,7 @@ def lint() -> list[Job]:
     ]
 
 
-def unit(marks: str = ALL) -> list[Job]:
+def unit(marks: str = "") -> list[Job]:
     options = ["-m", marks, *UNIT_OPTIONS, *(f"-pno:{name}" for name in UNUSED_PLUGINS)]
     # The files are distributed by size, so that the jobs take about the same time.
     files = _files("tests/unit")
