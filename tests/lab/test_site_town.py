@@ -13,7 +13,8 @@ from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
 from mirrored import active
 from twonode.chassislog import IPMI
 from waiting import wait_for
-from whole_sites import check, power_cut, sh, site, subjects, succeeds, switchover, words
+from whole_sites import (check, power_cut, sh, site, subjects, succeeds, switchover, wait_for_site,
+                         words)
 
 pytestmark = pytest.mark.release
 
@@ -227,6 +228,7 @@ def test_shutdown_of_active_node_is_a_switchover(lab, pair):
     assert active(lab) == "alice"
     begin = time.time()
     lab.shutdown("alice", timeout=80)
+    wait_for_site(lab, "bob")
     arrives(lab, "last")
     assert (IPMI, "power off") not in [(entry.who, entry.what)
                                        for entry in lab.chassis_log("alice", begin)]
