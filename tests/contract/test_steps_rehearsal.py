@@ -36,7 +36,7 @@ def test_failed_unit_is_explained_at_once_and_an_accepted_message_is_kept(machin
     said = []
 
     # The machines have no systemd, so only the mounts are started.
-    resources = [render.disk(site.volumes[0]), render.mounts(site.contents)]
+    resources = [render.disk(site.volumes[0], site.contents), render.mounts(site.contents)]
     with mock.patch.object(render, "start_order", return_value=resources):
         with pytest.raises(errors.Failed, match=(
                 "fail2ban.service has failed on bob; its first error: .*any log file.*"

@@ -8,6 +8,8 @@ import pytest
 from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.questions import Questions
+from mailha.services.contents import Contents
+from mailha.site import render
 from mailha.site.disks import drbd_volume
 from mailha.steps import corosync, disk, drbd, volumes
 from mailha.steps.state import MOVED
@@ -54,6 +56,20 @@ def test_disk_is_erased_only_with_the_contents_that_were_confirmed(machines, mon
     put_file(alice, "/dev/san", MOVED, mkfs=False)
     with pytest.raises(errors.Failed, match="holds mail from an earlier setup"):
         step.apply()
+
+
+POWER_CUT = """python3 -c 'import fcntl, os, struct
+fcntl.ioctl(os.open("/mnt", os.O_RDONLY), 0x8004587d, struct.pack("I", 2))'"""
+"""FS_IOC_SHUTDOWN, without a flush of the journal."""
+
+
+def test_message_that_a_server_without_agent_does_not_flush_survives_a_power_cut(machines):
+    alice, volume = machines.alice, machines.plan(machines.add_disk(), []).site.volumes[0]
+    disk.make_file_system(alice.node, "/dev/san", journal_data=True)
+    options = render.disk(volume, Contents(server="")).parameters["options"]
+    alice.sh(f"mount -o {options} /dev/san /mnt; mkdir /mnt/tmp /mnt/cur; sync -f /mnt")
+    alice.sh(f"echo message >/mnt/tmp/1; mv /mnt/tmp/1 /mnt/cur/1; {POWER_CUT}; umount /mnt")
+    assert alice.sh("mount /dev/san /mnt; cat /mnt/cur/1; umount /mnt") == "message"
 
 
 def test_copy_of_an_unfinished_setup_of_an_earlier_release_is_reused(machines):

@@ -48,6 +48,8 @@ def test_setup_reports_limits_of_generic_protection(lab):
     assert words(result).count("is stored in the mailbox") == 2
     assert subjects(lab, "anna") == ["old"]
     assert check(lab, "alice").returncode == 0
+    assert "dirsync" in sh(lab, "alice", "findmnt -no OPTIONS /var/lib/mailha-disk")
+    assert "dirsync" in sh(lab, "alice", "crm_resource -r mail_disk -g options")
 
 
 def test_administrator_can_log_in_on_both_nodes(lab):

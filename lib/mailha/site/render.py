@@ -9,6 +9,7 @@ from __future__ import annotations
 from mailha.products.product import Primitive, Volume, operations
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
 from mailha.site import mounts_agent, render_fencing, services_agent
+from mailha.site.docker import engine
 from mailha.site.model import ALERT, ALERT_PROGRAM, PING, SYNC, Site
 from mailha.site.patch import Patch
 
@@ -32,8 +33,11 @@ CLONE = {
 # The resources that every site has
 
 
-def disk(volume: Volume) -> Primitive:
+def disk(volume: Volume, listed: Contents) -> Primitive:
     """Return the resource that mounts a mail disk."""
+    # Courier acknowledges a message that a client stores, and never flushes it. With dirsync and
+    # data=journal, the rename into the Maildir writes the message to the disk.
+    is_unknown_server = not listed.server and not engine.is_mail_server(listed)
     return Primitive(
         volume.resource,
         "ocf:heartbeat:Filesystem",
@@ -42,7 +46,7 @@ def disk(volume: Volume) -> Primitive:
             "device": volume.device,
             "directory": volume.place,
             "fstype": "ext4",
-            "options": "noatime",
+            "options": "noatime,dirsync" if is_unknown_server else "noatime",
         },
     )
 
@@ -70,7 +74,8 @@ def part(listed: Contents, name: str) -> Primitive:
 
 def start_order(site: Site) -> list[Primitive]:
     """Return the resources that the site needs to serve clients, in start order."""
-    resources = [*map(disk, site.volumes), mounts(site.contents)]
+    resources = [disk(volume, site.contents) for volume in site.volumes]
+    resources.append(mounts(site.contents))
     resources += [address.resource for address in site.addresses if address.is_required]
     if site.database:
         resources.append(site.database)
