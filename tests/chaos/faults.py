@@ -13,13 +13,16 @@ import re
 import signal
 from typing import Dict, List, NamedTuple, Tuple, Union
 
-from chaos import harm, scarcity
+from chaos import harm, recipients, scarcity
 from chaos.harm import NODES, Harm
 from chaos.judge import GREEN_FOR
 from twonode.lab import Lab
 
 NOTHING_HERE = 3
 """Exit code of a script that has no target on its node. It then runs on the other node."""
+
+SESSION_ENDED = 44
+"""Exit code of TOO_MANY if a user was disconnected."""
 
 HARDLY = 15.0
 """Allowed outage in seconds for a fault that should not interrupt mail; a busy machine stalls."""
@@ -127,6 +130,45 @@ sleep 4
 move
 """
 
+# More clients than Dovecot, Cyrus and Postfix admit by default, for longer than two monitors of
+# depth 10 take. Each has its own address, because the servers also limit the clients of one address.
+TOO_MANY = rf"""
+mail_is_here
+python3 - <<'END'
+import contextlib, imaplib, os, socket, ssl, threading, time
+TLS = ssl._create_unverified_context()
+def connect(port, number):
+    return socket.create_connection(("198.51.100.100", port), 60, ("127.0.1.%d" % number, 0))
+def log_in(number):
+    class Client(imaplib.IMAP4):
+        def _create_socket(self, timeout):
+            return connect(143, number)
+    client = Client("mail")
+    if "STARTTLS" in client.capabilities:
+        client.starttls(TLS)
+    client.login(os.environ["LOGIN"], os.environ["PASSWORD"])
+    return client
+def stay(open_session, *arguments):
+    while True:
+        with contextlib.suppress(OSError, imaplib.IMAP4.error):
+            return sessions.append(open_session(*arguments))
+        time.sleep(10)
+sessions = [log_in(1)]
+for number in range(2, 122):
+    for arguments in (log_in, number), (connect, 25, number):
+        threading.Thread(target=stay, args=arguments, daemon=True).start()
+    time.sleep(0.1)
+try:
+    for turn in range(30):
+        time.sleep(5)
+        sessions[0].noop()
+except (OSError, imaplib.IMAP4.error):
+    os._exit({SESSION_ENDED})
+print(len(sessions), "of 241 clients were connected", flush=True)
+os._exit(0)
+END
+"""
+
 # A node's root is on the host's disk, which must not fill up. So each directory is copied to a
 # small tmpfs.
 FILL_VAR = r"""
@@ -219,6 +261,9 @@ FAULTS: Dict[str, Fault] = {
                                harm.start_other, 60, UNTIL_HEALED, fenced=True),
     "reboot": Fault("is rebooted", "systemctl reboot"),
     "shutdown": Fault("is shut down", Lab.shutdown, Lab.poweron, 20),
+    "off-during-change": Fault("is off while its peer gets a new recipient; after a blackout both "
+                               "boot", recipients.add_while_off, harm.both(Lab.poweron), 5,
+                               UNTIL_HEALED, fenced=True),
     "restart-alone": Fault("restarts the cluster while its peer is off for repair; by design, it "
                            "waits (wait_for_all)", harm.restart_alone,
                            harm.start_other, 20, UNTIL_HEALED, fenced=True),
@@ -311,6 +356,8 @@ FAULTS: Dict[str, Fault] = {
                                *postfix_setting("defer_transports", "lmtp,local"), LONG,
                                UNTIL_HEALED),
     # -- processes, memory, processor
+    "too-many-clients": Fault("has more clients than its servers admit; those that are connected "
+                              "stay connected", TOO_MANY, away=HARDLY),
     "no-processes": Fault("can start hardly any process", scarcity.limit_processes(60),
                           away=UNTIL_HEALED, fenced=True),
     "no-memory": Fault("has hardly any memory left", scarcity.limit_memory(45), away=UNTIL_HEALED,

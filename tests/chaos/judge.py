@@ -24,6 +24,14 @@ class Green(NamedTuple):
     text: str
 
 
+class Rejection(NamedTuple):
+    """A permanent error for a valid recipient."""
+
+    when: float
+    recipient: str
+    reply: str
+
+
 @dataclass
 class Spell:
     """A period in which a node is known to have held a disk or an address without a break."""
@@ -43,6 +51,7 @@ class Seen:
     unread: str = ""                            # why the messages cannot be read
     spells: Sequence[Spell] = ()
     greens: Sequence[Green] = ()
+    rejections: Sequence[Rejection] = ()        # while no old files were reported
     fencings: Sequence[Tuple[float, str]] = ()  # time and target of each reported success
     chassis: Sequence[Entry] = ()
     tracebacks: Sequence[str] = ()
@@ -59,6 +68,11 @@ def judge(seen: Seen) -> List[str]:
         findings.append(f"{len(seen.lost)} acknowledged messages are lost or damaged: "
                         f"{' '.join(sorted(seen.lost)[:3])}")
     findings += active_twice(seen.spells, seen.began)
+    for rejection in seen.rejections:
+        if rejection.when >= seen.began:
+            findings.append(f"{rejection.recipient} was rejected, and no old files were reported: "
+                            f"{rejection.reply}")
+            break
     for green in seen.greens:
         if green.when >= seen.began and green.without_mail > GREEN_FOR:
             findings.append(f"the status on {green.node} was green after "

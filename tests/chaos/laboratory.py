@@ -15,6 +15,7 @@ from bare_machines import ADDRESS, set_up_unattended
 from chaos.harm import NODES, wake
 from chaos.judge import Spell
 from chaos.observers import FlowWatch, Witness
+from chaos.recipients import RecipientWatch
 from chaos.sites import SITES
 from failover import mailboxes, record
 from failover.guardian import Guardian
@@ -68,6 +69,7 @@ class Laboratory:
                                  protocol=Smtp)
         self.flow = FlowWatch(self.lab, lambda: mailboxes.log_in(
             self._port(143), self.site.user.login, self.site.user.password, SILENCE))
+        self.recipients = RecipientWatch(self.lab, self._port(25), self.site.user.address)
         self._witnesses = [Witness(self.lab, node) for node in NODES]
         self._lost: Set[str] = set()
 
@@ -84,7 +86,7 @@ class Laboratory:
         assert result.returncode == 0, f"setup has failed: {result.stderr}"
         threading.Thread(target=self._wake, name="waker", daemon=True).start()
         self.flow.arrived = time.time()
-        for thread in (self.sender, self.flow, *self._witnesses):
+        for thread in (self.sender, self.flow, self.recipients, *self._witnesses):
             thread.start()
 
     def _wake(self) -> None:
@@ -95,7 +97,7 @@ class Laboratory:
 
     def down(self) -> None:
         """Stop the sender and the observers, and remove the lab."""
-        for observer in (self.flow, *self._witnesses):
+        for observer in (self.flow, self.recipients, *self._witnesses):
             observer.dismissed = True
         if self.sender.is_alive():
             self.sender.finish(0)

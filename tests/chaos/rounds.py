@@ -82,6 +82,7 @@ class Round:
         seen.spells = laboratory.spells()
         self.asked = laboratory.flow.asked - asked_before
         seen.greens = laboratory.flow.greens
+        seen.rejections = laboratory.recipients.rejections
         seen.fencings = laboratory.fencings(self._began)
         seen.chassis = laboratory.lab.chassis_log()
         seen.tracebacks = laboratory.tracebacks(self._began)
@@ -111,7 +112,9 @@ class Round:
         if code == faults.NOTHING_HERE:
             node = other(node)
             code = self._do(laboratory, fault.hurt, node)
-        if code > 0 and alone:
+        if code == faults.SESSION_ENDED and alone:
+            self.findings.append("a user's session was ended, although the server was only full")
+        elif code > 0 and alone:
             self.findings.append(f"{strike.name} had no effect: its script exited with {code}")
         if not fault.heal:
             return

@@ -12,7 +12,7 @@ import pytest
 sys.path.append(str(Path(__file__).resolve().parents[1] / "lab"))
 
 from chaos import faults  # noqa: E402
-from chaos.judge import Green, Seen, Spell, judge  # noqa: E402
+from chaos.judge import Green, Rejection, Seen, Spell, judge  # noqa: E402
 from twonode.chassislog import BUTTON, POWER, Entry  # noqa: E402
 
 BEGAN = 1000.0
@@ -37,6 +37,9 @@ def test_round_without_violation_passes():
     (dict(trouble="bob is offline"), "did not recover by itself: bob is offline"),
     (dict(silence=121.0), "121 s without mail"),
     (dict(greens=[Green(BEGAN + 190, "bob", 185, "Mail flows")]), "bob was green after 185 s"),
+    (dict(rejections=[Rejection(BEGAN - 9, "old@town.example", "550 unknown"),
+                      Rejection(BEGAN + 9, "new@town.example", "550 unknown")]),
+     "new@town.example was rejected"),
     (dict(tracebacks=["alice: Traceback"]), "1 tracebacks"),
     (dict(spells=[Spell("bob", DISK, BEGAN - 50, BEGAN + 6),
                   Spell("alice", DISK, BEGAN + 4, BEGAN + 90)]), "at once, for 2.0 s"),
