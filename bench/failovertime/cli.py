@@ -4,14 +4,16 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from typing import Callable, Iterator
 
 from failover.cluster import NotInTime
 from failover.mailboxes import Refused
 from failovertime import report, rounds
-from failovertime.pairs import ByHand, BySetup, NotMeasured
+from failovertime.pairs import ByHand, BySetup, NotMeasured, Pair
 from failovertime.sites import SITES, Site
 from sidebyside import command, machine
 from twonode.lab import LabError
@@ -23,25 +25,35 @@ site built by hand. Both pairs run at the same time, and get each fault in turn.
 measured."""
 
 
-def measure(site: Site, options: argparse.Namespace) -> bool:
-    """Print the figures of one site; return whether it meets its targets."""
-    pairs = [BySetup(f"fs{os.getpid()}", site, options.token),
-             ByHand(f"fh{os.getpid()}", site, options.token)]
+@contextlib.contextmanager
+def both_pairs(site: Site, token: int) -> Iterator[tuple[Pair, Pair]]:
+    """Build the site by setup and by hand, and remove both pairs at the end."""
+    pairs = BySetup(f"fs{os.getpid()}", site, token), ByHand(f"fh{os.getpid()}", site, token)
     with ThreadPoolExecutor() as pool:
         try:
             command.say(f"{site.title}: building both pairs")
             for building in [pool.submit(pair.build) for pair in pairs]:
                 building.result()
-            results = rounds.measure(pairs, options.runs)
+            yield pairs
         finally:
             for pair in pairs:
                 pair.lab.down()
+
+
+def print_results(site: Site, results: report.Results, options: argparse.Namespace) -> bool:
+    """Print the figures of one site; return whether it meets its targets."""
     verdicts = report.verdicts(site, results)
     print(f"\n{site.title}; token {options.token} s; medians in seconds", report.table(results),
           *([report.timelines(results)] if options.timeline else []),
-          "\n".join(f"{'met   ' if is_met else 'MISSED'} {line}"
-                    for line, is_met in verdicts.items()), sep="\n\n", flush=True)
+          report.verdict_lines(verdicts), sep="\n\n", flush=True)
     return all(verdicts.values())
+
+
+def measure(site: Site, options: argparse.Namespace) -> bool:
+    """Measure one site; return whether it meets its targets."""
+    with both_pairs(site, options.token) as pairs:
+        results = rounds.measure(pairs, options.runs)
+    return print_results(site, results, options)
 
 
 def run(options: argparse.Namespace) -> int:
@@ -55,11 +67,16 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="failover", description=DESCRIPTION)
     parser.add_argument("--site", action="append", choices=SITES,
                         help="measure only this site; may be repeated")
+    return perform(parser, run)
+
+
+def perform(parser: argparse.ArgumentParser, benchmark: Callable[[argparse.Namespace], int]) -> int:
+    """Add the options for two pairs, run a benchmark, and return the exit code."""
     parser.add_argument("--runs", type=command.at_least(1), default=3, metavar="N",
-                        help="how often each fault happens in each pair (default 3)")
+                        help="how often each pair is measured (default 3)")
     parser.add_argument("--token", type=command.at_least(1), default=3, metavar="SECONDS",
                         help="Corosync's token in both pairs (default 3)")
     parser.add_argument("--timeline", action="store_true",
                         help="also show when each resource has stopped and started")
     return command.perform(parser, None, "the lab", (
-        NotMeasured, NotInTime, Refused, LabError, subprocess.SubprocessError, OSError), run)
+        NotMeasured, NotInTime, Refused, LabError, subprocess.SubprocessError, OSError), benchmark)

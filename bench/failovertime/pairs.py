@@ -23,8 +23,6 @@ TIMEOUT = 600.0
 FIRMWARE = 12.0
 """Seconds until a fenced node boots. It must not take the CPU from the failover."""
 
-MEBIBYTES = 1024
-
 
 class NotMeasured(Exception):
     """The run cannot be measured, because it was not a regular failover."""
@@ -50,15 +48,9 @@ class Pair(abc.ABC):
         self.site = site
         self.token = token
 
+    @abc.abstractmethod
     def build(self) -> None:
         """Boot the machines, install the site, and make the cluster."""
-        self._make_cluster()
-        # Each node sees the load of all four nodes, so Pacemaker would run one action at a time.
-        sh(self.lab, NODES[0], "crm_attribute --name load-threshold --update 1000%")
-
-    @abc.abstractmethod
-    def _make_cluster(self) -> None:
-        """Create the cluster. This step differs between the pairs."""
 
     @abc.abstractmethod
     def switch_over(self, active: str) -> None:
@@ -99,11 +91,11 @@ class BySetup(Pair):
     def __init__(self, name: str, site: Site, token: int) -> None:
         super().__init__(site, token)
         self.lab = pairs.machines(
-            name, site.archive, MEBIBYTES, disks=site.disks, provision=site.provision,
+            name, site.archive, site.mebibytes, disks=site.disks, provision=site.provision,
             post_seconds=FIRMWARE, watchdogs=NODES if site.has_watchdog else (),
             witness=WITNESS if site.has_watchdog else "")
 
-    def _make_cluster(self) -> None:
+    def build(self) -> None:
         """Call setup until it has finished: the tests of BMC and watchdog restart alice."""
         lab, answers = self.lab, [f"node-timeout: {self.token}"]
         if self.site.has_watchdog:
@@ -151,7 +143,7 @@ class ByHand(Pair):
 
     def __init__(self, name: str, site: Site, token: int) -> None:
         super().__init__(site, token)
-        self.lab = Lab(name, disks={"mail": MEBIBYTES, **site.disks}, layers=(site.archive,),
+        self.lab = Lab(name, disks={"mail": site.mebibytes, **site.disks}, layers=(site.archive,),
                        post_seconds=FIRMWARE,
                        provision=[configuration.install_secret, self._set_token, *site.provision])
 
@@ -159,7 +151,7 @@ class ByHand(Pair):
         path = disk / "etc/corosync/corosync.conf"
         path.write_text(re.sub(r"token: \d+", f"token: {self.token * 1000}", path.read_text()))
 
-    def _make_cluster(self) -> None:
+    def build(self) -> None:
         """Install the site on both nodes, link its data to the shared disk, and load the group."""
         lab, units = self.lab, " ".join(self.site.units)
         lab.up()

@@ -47,6 +47,11 @@ def verdicts(site: Site, results: Results) -> dict[str, bool]:
     return met
 
 
+def verdict_lines(met: Mapping[str, bool]) -> str:
+    """Return a line for each target that says whether it is met."""
+    return "\n".join(f"{'met   ' if is_met else 'MISSED'} {line}" for line, is_met in met.items())
+
+
 def _median(values: Iterable[float]) -> str:
     listed = list(values)
     if not listed:

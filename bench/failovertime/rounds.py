@@ -3,10 +3,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 from dataclasses import dataclass
-from typing import Sequence
+from typing import Callable, ContextManager, Sequence
 
 from failover import record
 from failover.cluster import wait_for
@@ -29,6 +30,9 @@ LONGEST = 150.0
 LONGEST_DELIVERY = 30.0
 """Seconds to deliver the messages that are still queued at the end."""
 
+Load = Callable[[Pair], ContextManager[object]]
+"""Keeps a pair busy while its context is open."""
+
 
 @dataclass
 class Run:
@@ -40,7 +44,8 @@ class Run:
     timeline: list[str]
 
 
-def measure(pairs: Sequence[Pair], runs: int) -> dict[tuple[str, str], list[Run]]:
+def measure(pairs: Sequence[Pair], runs: int, load: Load = contextlib.nullcontext
+            ) -> dict[tuple[str, str], list[Run]]:
     """Return the runs by fault and title of the pair. The other pair is idle during each."""
     results: dict[tuple[str, str], list[Run]] = {}
     for fault in pairs[0].site.faults:
@@ -51,21 +56,21 @@ def measure(pairs: Sequence[Pair], runs: int) -> dict[tuple[str, str], list[Run]
                     continue        # this pair did not fail over, and will not next time
                 for idle in pairs:
                     idle.wait_until_idle()
-                earlier.append(measure_fault(pair, fault))
+                earlier.append(measure_fault(pair, fault, load))
                 command.say(f"{fault}, {pair.title}: " + (", ".join(
                     f"{name} {seconds:.1f} s" for name, seconds in earlier[-1].figures.items())
                     if earlier[-1].phases else "no failover"))
     return results
 
 
-def measure_fault(pair: Pair, fault: str) -> Run:
+def measure_fault(pair: Pair, fault: str, load: Load = contextlib.nullcontext) -> Run:
     """Measure one fault. The node that fails is the DC, which is the slower case."""
     lab, active = pair.lab, pair.wait_until_idle()
     if fault != SWITCHOVER and pair.coordinator() != active:
         pair.switch_over(active)
         active = pair.wait_until_idle()
     clients = Clients(lab, pair.site.account)
-    with clients.running():
+    with load(pair), clients.running():
         wait_for("messages are delivered", lambda: len(clients.seen) > 5, TIMEOUT)
         begin = time.time()
         if fault == SWITCHOVER:

@@ -31,6 +31,7 @@ class Site:
     directories: the pair built by hand moves these to the shared disk.
     units: that pair starts these, in this order.
     targets: (fault, figure) -> the largest allowed ratio of mailha's time to that pair's time.
+    mebibytes: the size of the mail disk.
     """
 
     title: str
@@ -44,6 +45,7 @@ class Site:
     provision: Sequence[Provision] = ()
     disks: Mapping[str, int] = field(default_factory=dict)
     has_watchdog: bool = False
+    mebibytes: int = 1024
 
 
 _NO_SLOWER = {(fault, figure): 1.0 for fault in (POWER_CUT, SWITCHOVER)

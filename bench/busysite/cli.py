@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The options and the exit code of bench/busy."""
+
+from __future__ import annotations
+
+import argparse
+import resource
+
+from busysite import deliveries, load
+from failovertime import cli, report, rounds
+from sidebyside import command, machine
+
+DESCRIPTION = """\
+Measure a busy site with Postfix and Dovecot, in a pair made by 'mailha setup' and in the same site
+built by hand: the deliveries per second, the bytes written, and the seconds without mail under
+load. It takes about half an hour. The exit code is 0 if all targets are met, 1 if not, and 2 if
+nothing could be measured."""
+
+
+def run(options: argparse.Namespace) -> int:
+    """Print the figures; return the exit code."""
+    print(machine.describe(), flush=True)
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    with cli.both_pairs(load.SITE, options.token) as pairs:
+        command.say("measuring the deliveries")
+        for pair in pairs:
+            deliveries.create_mailboxes(pair)
+        table, verdicts = deliveries.compare(*pairs, options.runs)
+        print(f"\n{table}\n\n{report.verdict_lines(verdicts)}", flush=True)
+        command.say("filling the queues")
+        for pair in pairs:
+            load.fill_queue(pair)
+        results = rounds.measure(pairs, options.runs, load.sessions)
+    is_fast = cli.print_results(load.SITE, results, options)
+    return 0 if is_fast and all(verdicts.values()) else 1
+
+
+def main() -> int:
+    """Run the benchmark, and return the exit code."""
+    return cli.perform(argparse.ArgumentParser(prog="busy", description=DESCRIPTION), run)

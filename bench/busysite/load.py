@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The busy site: its users, their open sessions, and a long queue."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from dataclasses import replace
+from typing import Iterator
+
+from failovertime.pairs import TIMEOUT, NotMeasured, Pair
+from failovertime.sites import POWER_CUT, SITES, SWITCHOVER
+from mailserver.pairs import ADDRESS, sh
+from mailserver.sites import PASSWORD, SHOP
+
+USERS = 2000
+SESSIONS = 1000
+DEFERRED = 50_000
+
+_SCRIPT = f"""
+{SHOP}
+for user in $(seq -f user%g {USERS}); do
+    echo "$user@shop.example:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/$user::" >&3
+    echo "$user@shop.example x" >&4
+done 3>>/etc/dovecot/users 4>>/etc/postfix/mailboxes
+cat >>/etc/dovecot/local.conf <<END
+disable_plaintext_auth = no
+default_client_limit = {3 * SESSIONS}
+service imap {{
+  process_limit = {2 * SESSIONS}
+}}
+END
+# Outgoing mail stays in the queue, and is not retried during the benchmark.
+postconf -e defer_transports=smtp minimal_backoff_time=4000s in_flow_delay=0
+systemctl restart dovecot postfix@-
+"""
+
+SITE = replace(
+    SITES["dovecot"],
+    title=f"{USERS} users, {SESSIONS} IMAP sessions, {DEFERRED} deferred messages",
+    script=_SCRIPT,
+    mebibytes=6144,
+    targets={(POWER_CUT, "SMTP"): 0.55, (SWITCHOVER, "SMTP"): 0.55, (SWITCHOVER, "IMAP"): 1.0},
+)
+
+WAIT_FOR_QUEUE = """
+cd /var/spool/postfix
+while [ "$(find incoming active -type f -print -quit 2>/dev/null)" ]; do sleep 0.1; done
+"""
+"""A script that returns when Postfix has tried to deliver each message."""
+
+
+def fill_queue(pair: Pair) -> None:
+    """Queue DEFERRED messages for another domain."""
+    send = f"smtp-source -d -s 16 -l 500 -m {DEFERRED} -t friend@elsewhere.example 127.0.0.1"
+    # This is not measured, so the disk need not flush each message.
+    remount = 'mount -o remount,{} "$(findmnt -fno TARGET /dev/san-mail)"'
+    steps = [remount.format("nobarrier"), send, WAIT_FOR_QUEUE, remount.format("barrier")]
+    sh(pair.lab, pair.wait_until_idle(), "\n".join(steps))
+
+
+@contextlib.contextmanager
+def sessions(pair: Pair) -> Iterator[None]:
+    """Keep SESSIONS users waiting for new mail. They do not reconnect. Raises NotMeasured."""
+    with contextlib.ExitStack() as stack:
+        for number in range(1, SESSIONS + 1):
+            connection = stack.enter_context(pair.lab.connect(ADDRESS, 143, TIMEOUT))
+            _begin_idle(connection, f"user{number}@shop.example")
+        yield
+
+
+def _begin_idle(connection: socket.socket, user: str) -> None:
+    connection.settimeout(TIMEOUT)
+    with connection.makefile("rb") as replies:
+        replies.readline()
+        connection.sendall(f"1 LOGIN {user} {PASSWORD}\r\n2 SELECT INBOX\r\n3 IDLE\r\n".encode())
+        while not (reply := replies.readline()).startswith(b"+"):
+            if not reply or reply.split()[1] in (b"NO", b"BAD"):
+                raise NotMeasured(f"{user} cannot open the inbox: {reply!r}")
