@@ -206,13 +206,13 @@ class FakeProcesses:
     def find(self, executable: str) -> List[Process]:
         return self.find_each([executable])[executable]
 
-    def find_each(self, executables: Iterable[str]) -> Dict[str, List[Process]]:
+    def find_each(self, executables: Iterable[str], skipped=()) -> Dict[str, List[Process]]:
         matches: Dict[str, List[Process]] = {executable: [] for executable in executables}
         # One pass, as in the real class: a waiting stop calls this thousands of times.
         for process in self.all():
             known = process.executable in matches or is_interpreter(process.executable)
             for executable in matches if process.alive and known else ():
-                if process.runs(executable):
+                if process.runs(executable) and process.pid not in skipped:
                     matches[executable].append(process)
         return matches
 

@@ -13,7 +13,7 @@ import errno
 import os
 import time
 from signal import pidfd_send_signal  # Python 3.9
-from typing import Iterable, Iterator, Sequence
+from typing import Collection, Iterable, Iterator, Sequence
 
 from mailha.common import errors
 
@@ -59,14 +59,17 @@ class Processes:
         """Return the processes that are running this program, except zombies."""
         return self.find_each([executable])[executable]
 
-    def find_each(self, executables: Iterable[str]) -> dict[str, list[Process]]:
-        """Return the result of find() for each of several programs.
+    def find_each(self, executables: Iterable[str], skipped: Collection[int] = ()
+                  ) -> dict[str, list[Process]]:
+        """Return the result of find() for each of several programs, except the skipped pids.
 
         A process also matches if an upgrade has removed its file ("(deleted)"), or if it is a
         Python interpreter that is running the program as a script.
         """
         matches: dict[str, list[Process]] = {executable: [] for executable in executables}
         for pid in self._pids():
+            if pid in skipped:
+                continue
             # For most processes, only this link needs to be read.
             program = self._executable(pid)
             if program not in matches and not (program and is_interpreter(program)):

@@ -19,7 +19,7 @@ action recorded is tried first, and /proc is scanned only if that process is gon
 
 from __future__ import annotations
 
-from typing import NamedTuple, Sequence
+from typing import Collection, NamedTuple, Sequence
 
 from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
@@ -120,18 +120,19 @@ def is_stopped(machine: Machine, group: Group, states: list[Health]) -> bool:
     return not any(find_processes(machine, list(group.services)).values())
 
 
-def find_processes(machine: Machine, services: list[Service], *, tools: bool = False
-                   ) -> dict[str, list[Process]]:
+def find_processes(machine: Machine, services: list[Service], *, tools: bool = False,
+                   skipped: Collection[int] = ()) -> dict[str, list[Process]]:
     """Return, for each service, every process running its program with its configuration.
 
     This scans /proc, so it also finds processes that no unit, pid file or record lists. For
     example, a server that is still waiting for its database has no pid file yet.
 
     tools: also search for the services' tools (Service.tools).
+    skipped: pids that need not be read, because the caller knows them.
     """
     programs = {service.name: service.programs(tools=tools) for service in services}
     searched = {program.path for service in services for program in service.search}
-    running = machine.processes.find_each(searched.union(*programs.values()))
+    running = machine.processes.find_each(searched.union(*programs.values()), skipped)
     result = {service.name: [process for path in sorted(programs[service.name])
                              for process in running.get(path, []) if service.claims(process)]
               for service in services}

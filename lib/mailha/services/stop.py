@@ -62,6 +62,9 @@ SYSTEMD_TIMEOUT = 5.0
 # Replaces SYSTEMD_TIMEOUT after a query has timed out. Waiting in full for each of twenty units
 # would use up the stop's time, and the agent can send SIGTERM without systemd.
 UNRESPONSIVE_TIMEOUT = 0.5
+# Seconds between two checks, for each process that is left. Reading a thousand IMAP processes
+# without a pause would take the CPU that they need to exit.
+PAUSE_PER_PROCESS = 0.0005
 
 
 def stop(server: MailServer) -> None:
@@ -223,8 +226,10 @@ class Stop:
                 else:
                     self._stopping_since.setdefault(state.service.name, now)
                     self._request_stop(state)
+            count = sum(len(state.processes) for state in running)
+            pause = max(health.poll_interval(now - begin), min(1.0, count * PAUSE_PER_PROCESS))
             # Do not sleep past the end of the wave, and sleep only briefly after SIGKILL.
-            self._machine.clock.sleep(min(health.poll_interval(now - begin),
+            self._machine.clock.sleep(min(pause,
                                           max(0.05, wave_end - now) if now < wave_end else 0.25))
             has_waited = True
 
@@ -371,7 +376,9 @@ class Stop:
     def _read_health_with_strays(self, services: list[Service]) -> list[Health]:
         """Return the states of the services, including their processes outside their units."""
         states = self._read_health(services)
-        outside = health.find_processes(self._machine, services, tools=True)
+        # With several services, a program of one may be running in the unit of another.
+        known = {process.pid for process in states[0].processes} if len(states) == 1 else set()
+        outside = health.find_processes(self._machine, services, tools=True, skipped=known)
         for number, state in enumerate(states):
             unit_pids = {process.pid for process in state.processes}
             states[number] = state._replace(processes=[*state.processes, *(

@@ -17,6 +17,7 @@ from typing import Callable, Iterator, Sequence
 from mailha.node.machine import Machine
 from mailha.node.paths import access_in_child
 from mailha.products.dovecot.profile import HOST_NAME
+from mailha.products.postfix import ownership
 
 SEARCH_TIME = 5.0
 """The time limit for the search, in seconds. Mail is down meanwhile."""
@@ -34,6 +35,9 @@ _MAX_SIZE = 80
 
 _MESSAGE_DIRECTORIES = ("cur", "new")
 """Directories of a Maildir that have many files and no lock."""
+
+_QUEUE_DIRECTORIES = tuple(f"postfix/{name}" for name in ownership.MESSAGES)
+"""A long queue on the same disk would use up the time for the search."""
 
 
 def remove_stale(machine: Machine, directories: Sequence[str], timeout: float, *,
@@ -84,7 +88,8 @@ def _entries(directories: Sequence[str], is_skipped: Callable[[str], bool]
                 for entry in entries:
                     yield entry
                     if entry.is_dir(follow_symlinks=False) and not is_skipped(entry.path) \
-                            and entry.name not in _MESSAGE_DIRECTORIES:
+                            and entry.name not in _MESSAGE_DIRECTORIES \
+                            and not entry.path.endswith(_QUEUE_DIRECTORIES):
                         queue.append(entry.path)
 
 
