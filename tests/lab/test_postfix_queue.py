@@ -31,7 +31,7 @@ mount --make-rshared /
 
 IMPORTS = f"""
 from mailha.node.machine import Machine
-from mailha.products.postfix import listeners, queue
+from mailha.products.postfix import instances, integrity, listeners, postqueue, queue, queue_files
 from mailha.services import banners
 from mailha.services.service import Service
 machine, places = Machine(), ("{SHARED}", "{LOCAL}", 60)
@@ -121,6 +121,38 @@ def test_postfix_with_a_log_file_starts_after_a_crash_left_temporary_files(node)
     node.mount()
     node.sh("postfix start")
     node.wait_for_deferred(1)
+
+
+@pytest.mark.parametrize("has_long_ids", ["no", "yes"])
+def test_long_queue_does_not_delay_the_start_unless_it_was_copied(node, has_long_ids):
+    def postpones(limit):
+        return node.python(f"queue_files.LONG = {limit}\n"
+                           f"print(integrity.postpone_check(machine, '{LOCAL}', 60))") == "True"
+
+    node.sh(f"postconf -e enable_long_queue_ids={has_long_ids}")
+    node.mount()
+    node.sh("postfix start; for n in 1 2 3; do echo x | sendmail $n@elsewhere.example; done")
+    node.wait_for_deferred(3)
+    node.stop()
+    node.sh(f"touch {LOCAL}/corrupt/reported-by-the-check")
+    assert not postpones(3) and postpones(2)
+    node.sh("postfix start; ! grep reported-by-the-check /var/log/mail.log")
+    node.python(f"integrity.run_postponed_check(machine, '{LOCAL}', 60)")
+    wait_for("the check", lambda: "reported-by-the-check" in node.sh("cat /var/log/mail.log"))
+    node.stop()
+    assert postpones(2)
+    node.sh(f"cd {LOCAL}; cp -a deferred copy; rm -r deferred; mv copy deferred")
+    assert not postpones(2)
+    node.sh(f"test ! -e {LOCAL}/quick-start")
+
+
+def test_probe_counts_a_long_queue_and_reads_only_its_beginning(node):
+    node.sh("postfix start; for n in 1 2 3; do echo x | sendmail $n@elsewhere.example; done")
+    node.wait_for_deferred(3)
+    assert node.python("""
+queue_files.LONG = 2
+[instance] = instances.running(machine)
+print(len(postqueue.sample(machine, instance)), postqueue.length(machine, instance))""") == "2 3"
 
 
 def test_running_probe_does_not_keep_the_mail_disk_busy(node):

@@ -268,3 +268,10 @@ def test_refusal_is_repeated_rarely_and_reported_only_if_new(first, later, minut
         outcome = Attempts(result, False).run("a", attempt,
                                               Pauses(ok=3600, warning=900, unknown=86400))
     assert (tried, outcome.state) == (minutes, reported)
+
+
+@pytest.mark.parametrize("length, is_shown", [(2000, False), (50_000, True)])
+def test_long_queue_is_shown_and_is_no_fault(length, is_shown):
+    accepted = Outcome("smtp", "", "ok", "")
+    state, text = ProbeResult(0, [accepted], queue_length=length).verdict()
+    assert state == "ok" and (f"at least {length} messages" in text) == is_shown

@@ -8,7 +8,7 @@ import email.policy
 import re
 import secrets
 from email.utils import formatdate
-from typing import Sequence
+from typing import Callable, Sequence
 
 from mailha.common import errors
 from mailha.flow import queue, smtp
@@ -137,7 +137,7 @@ class RoundTrip:
     def run(self, session: smtp.SmtpSession) -> Outcome:
         """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED."""
         has_late_message = delete_test_messages(self._client)
-        earlier = self._queued_messages()
+        earlier = self._queued_messages(postqueue.sample)
         if not self._retry_queued_message(earlier):
             try:
                 reply = session.send(test_message(self._recipient))
@@ -168,7 +168,9 @@ class RoundTrip:
         has_new = [delete_test_messages(self._client, name) for name in self._client.folders()]
         return any(has_new)
 
-    def _queued_messages(self) -> list[tuple[PostfixInstance, QueuedMail]]:
+    def _queued_messages(
+        self, read: Callable[[Machine, PostfixInstance], list[QueuedMail]]
+    ) -> list[tuple[PostfixInstance, QueuedMail]]:
         """Return the queued test messages, by local part: an alias may have changed the domain."""
         user = self._recipient.lower().partition("@")[0]
         waiting = []
@@ -176,7 +178,7 @@ class RoundTrip:
             with contextlib.suppress(errors.Failed):
                 waiting += [
                     (instance, mail)
-                    for mail in postqueue.read(self._machine, instance)
+                    for mail in read(self._machine, instance)
                     if mail.sender == postqueue.NULL_SENDER
                     and mail.recipient.partition("@")[0] == user
                 ]
@@ -196,7 +198,7 @@ class RoundTrip:
 
     def _explain_missing_message(self) -> Outcome:
         """Return why no test message has arrived."""
-        mail = next((mail for _, mail in self._queued_messages()), None)
+        mail = next((mail for _, mail in self._queued_messages(postqueue.read)), None)
         if mail is None:
             return self._outcome(WARNING, "is accepted but does not arrive")
         if mail.queue == "hold":

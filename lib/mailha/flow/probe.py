@@ -227,7 +227,8 @@ class _Probe:
         waiting = []
         for instance in instances:
             try:
-                local, remote = queue.split(machine, instance, postqueue.read(machine, instance))
+                local, remote = queue.split(machine, instance, postqueue.sample(machine, instance))
+                self._result.queue_length += postqueue.length(machine, instance)
             except errors.Failed as error:
                 self._result.tests.append(Outcome(OUTGOING, instance.directory, UNKNOWN,
                                                   "the queue was not read"))

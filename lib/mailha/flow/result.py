@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.products.postfix import dependencies
+from mailha.products.postfix import dependencies, queue_files
 from mailha.site.watch_settings import RUN_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/probe.json"
@@ -126,6 +126,7 @@ class ProbeResult:
     attempts: see mailha.flow.attempts.
     certificates_time: when the certificates were read.
     last_sent: the last known time at which outgoing mail left each Postfix instance.
+    queue_length: the number of queued messages, as far as they were counted.
     """
 
     time: float
@@ -138,12 +139,13 @@ class ProbeResult:
     certificates: list[PresentedCertificate] = field(default_factory=list)
     certificates_time: float = 0.0
     last_sent: dict[str, float] = field(default_factory=dict)
+    queue_length: int = 0
 
     def successor(self, now: float) -> ProbeResult:
         """Return an empty result for the next probe, with all that it must remember."""
         has_gap = not self.since or abs(now - self.time) > MAX_AGE
         return replace(self, time=now, tests=[], queue_age=None, is_message_overdue=False,
-                       since=now if has_gap else self.since)
+                       queue_length=0, since=now if has_gap else self.since)
 
     def count_failures(self, last: ProbeResult) -> None:
         """Carry the failure counts over from the previous probe."""
@@ -175,6 +177,9 @@ class ProbeResult:
             text = "mail is accepted"
         else:
             return UNKNOWN, self._text_of(SMTP)
+        if self.queue_length > queue_files.LONG:
+            text += f"; the queue is long: at least {self.queue_length} messages, of which " \
+                f"{queue_files.LONG} were checked"
         missing = self._not_probed(passed)
         return OK, f"{text}; not probed: {', '.join(missing)}" if missing else text
 

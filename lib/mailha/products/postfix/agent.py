@@ -13,7 +13,7 @@ from mailha.node import mounts
 from mailha.node.commands import ChildFailed
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import SystemdUnavailable, Unit
-from mailha.products.postfix import listeners, queue
+from mailha.products.postfix import integrity, listeners, queue
 from mailha.services.actions import actions
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import MANUAL_NODE, disk_timeout, require_stonith
@@ -30,6 +30,8 @@ DEFAULT_QUEUE = "/var/spool/postfix"
 
 class Postfix(MailServer):
     """One invocation of ocf:mailha:postfix."""
+
+    _is_check_postponed = False
 
     def bare_group(self) -> Group:
         """Return a group with Postfix's unit as its only service, without reading main.cf."""
@@ -79,11 +81,18 @@ class Postfix(MailServer):
                                    "--job-mode=ignore-dependencies"],
                                   timeout=timeout, accept=(0, 5))
         queue.mount(self.machine, shared_queue, local_queue, timeout)
+        self._is_check_postponed = integrity.postpone_check(self.machine, local_queue, timeout / 4)
 
     def after_start(self, group: Group) -> None:
         """Start postfix.service so that 'systemctl reload postfix' works; certbot relies on it."""
         if group.services[0].unit == INSTANCE:
             self.machine.systemd.start(PLAIN)
+        if self._is_check_postponed:
+            try:
+                integrity.run_postponed_check(self.machine, group.mount_points[0],
+                                              self.call.time_left() / 2)
+            except errors.Failed as error:
+                self.call.log.warning(f"cannot check the queue: {error}")
 
     def clean_up(self, group: Group) -> None:
         """Unmount the queue, and let the node send its local mail again."""

@@ -9,14 +9,19 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pathlib
 import re
 
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
+from mailha.products.postfix import queue_files
 from mailha.products.postfix.ownership import MAILDROP
 
 TEMPORARY_NAME = re.compile(r"\d+\.\d+")
 """The name of a new queue file. It gets its queue id before anything is written to it."""
+
+QUICK_START = "quick-start"
+"""If this file is in the queue directory, `postfix start` removes it and skips the check."""
 
 
 def remove_temporary_files(queue: str) -> None:
@@ -37,3 +42,35 @@ def rename_copied_messages(machine: Machine, timeout: float) -> None:
         # A large queue takes long, so do not read it twice without need.
         if machine.children.run(["postconf", "-h", "maillog_file"], timeout=timeout).stdout.strip():
             machine.children.run(["postsuper"], timeout=timeout)
+
+
+def postpone_check(machine: Machine, queue: str, timeout: float) -> bool:
+    """Let Postfix accept mail before it checks a long queue. Return True if it will.
+
+    A message that was copied needs a new queue id first, so the check is not postponed then.
+    """
+    flag = pathlib.Path(machine.root + queue, QUICK_START)
+
+    def decide() -> bytes:
+        flag.unlink(missing_ok=True)
+        directory = str(flag.parent)
+        if not queue_files.is_long(directory) or not all(
+            map(queue_files.is_original, queue_files.messages(directory))
+        ):
+            return b""
+        flag.touch(exist_ok=False)
+        return b"postponed"
+
+    try:
+        return bool(machine.children.bounded(decide, timeout=timeout))
+    except ChildFailed:
+        return False
+
+
+def run_postponed_check(machine: Machine, queue: str, timeout: float) -> None:
+    """Check the queue of the running Postfix. Raises errors.Failed."""
+    flag = f"{queue}/{QUICK_START}"
+    if machine.files.exists(flag):
+        machine.files.remove(flag)  # the distribution's unit does not call `postfix start`
+    else:
+        machine.children.run(["postfix", "check"], timeout=timeout)

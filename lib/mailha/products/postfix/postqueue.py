@@ -3,18 +3,24 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import re
 from typing import NamedTuple, Sequence
 
 from mailha.common import errors
+from mailha.node.commands import ENVIRONMENT
 from mailha.node.machine import Machine
+from mailha.products.postfix import queue_files
 from mailha.products.postfix.dependencies import look_up
 from mailha.products.postfix.instances import TIMEOUT, PostfixInstance, words
 
 MAX_DOMAINS = 30
 """The maximum number of domains to look up in tables. Those with the most recipients come first."""
+
+MAX_LENGTH = 100_000
+"""Messages beyond this number are not counted."""
 
 NULL_SENDER = "MAILER-DAEMON"
 """How postqueue shows the empty sender address."""
@@ -44,11 +50,42 @@ class QueuedMail(NamedTuple):
 def read(machine: Machine, instance: PostfixInstance) -> list[QueuedMail]:
     """Return each recipient of each queued message. Raises errors.Failed."""
     listing = machine.children.run(instance.command("postqueue", "-j"), timeout=TIMEOUT)
+    return _parse(listing.stdout.splitlines())
+
+
+def sample(machine: Machine, instance: PostfixInstance) -> list[QueuedMail]:
+    """Like read(), but of a long queue only the first queue_files.LONG messages."""
+    if length(machine, instance, queue_files.LONG + 1) <= queue_files.LONG:
+        return read(machine, instance)
+    child = machine.children.connect(instance.command("postqueue", "-j"), environment=ENVIRONMENT)
+    try:
+        child.connection.settimeout(TIMEOUT)
+        with child.connection.makefile("rb") as listing:
+            lines = list(itertools.islice(listing, queue_files.LONG))
+    except OSError as error:
+        raise errors.Failed(f"cannot read the output of 'postqueue -j': {error}") from None
+    finally:
+        complaint = child.finish()      # showq stops reading the queue, too
+    if complaint and not lines:
+        raise errors.Failed(f"'postqueue -j' has failed: {errors.one_line(complaint)}")
+    return _parse(lines)
+
+
+def length(machine: Machine, instance: PostfixInstance, limit: int = MAX_LENGTH) -> int:
+    """Return the number of queued messages, but at most `limit`. Raises errors.Failed."""
+    directory = instance.settings["queue_directory"]
+    try:
+        return queue_files.count(machine.root + directory, limit)
+    except OSError as error:
+        raise errors.Failed(f"cannot read {directory}: {error.strerror}") from None
+
+
+def _parse(lines: Sequence[bytes]) -> list[QueuedMail]:
     try:
         return [QueuedMail(message["queue_id"], message["queue_name"], message["arrival_time"],
                            message["sender"], recipient["address"].lower(),
                            recipient.get("delay_reason", ""))
-                for line in listing.stdout.splitlines()
+                for line in lines
                 for message in [json.loads(os.fsdecode(line), strict=False)]
                 for recipient in message["recipients"]]
     except (ValueError, KeyError, TypeError):
