@@ -7,7 +7,7 @@ from bare_machines import set_up_unattended
 from journeys import healthy, messages_to, switch_over
 from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
 from twonode.chassislog import IPMI
-from whole_sites import site, words
+from whole_sites import sh, site, words
 
 ANNA = "anna@shop.example"
 
@@ -35,7 +35,11 @@ def test_standby_fences_and_takes_over_after_a_power_cut(lab, traffic):
 
 
 def test_switchover_returns_the_site_to_the_fenced_node(lab, traffic):
-    switch_over(lab, traffic, healthy(lab))
+    node = healthy(lab)
+    switch_over(lab, traffic, node)
+    journal = sh(lab, node, "journalctl --sync; journalctl -t mailha-task -o cat").splitlines()
+    assert journal.count(f"{node}: switch over to alice") == 1
+    assert "'mailha switchover alice' is done" in journal
 
 
 def test_no_acknowledged_message_is_lost(traffic):

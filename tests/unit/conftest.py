@@ -34,6 +34,12 @@ for _signal in (signal.SIGINT, signal.SIGHUP):
 _numbers = itertools.count()
 
 
+@pytest.fixture(autouse=True)
+def without_journal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the output of the tasks out of this host's journal."""
+    monkeypatch.setattr("mailha.console.journal.send_to_syslog", lambda *_, **__: None)
+
+
 @pytest.fixture(scope="session")
 def tmp_root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the parent of all tmp_path directories."""

@@ -20,18 +20,23 @@ from typing import Any, Collection, Mapping, NoReturn, Sequence
 import mailha
 from mailha.agent import internal_error
 from mailha.agent.values import Invalid
-from mailha.cli.commands import COMMANDS, module_name, overview
+from mailha.cli.commands import COMMANDS, TASKS, module_name, overview
 from mailha.common import errors
-from mailha.console import terminal
+from mailha.console import journal, terminal
 from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
 
 DEFAULT_COMMAND = "status"
 
+REMOTE_CALL = ["setup", "--answer"]
+
 MIN_SIMILARITY = 0.65
 """How similar a word must be to a name that is suggested for it. "wyh" and "why" have 0.67."""
 
 SUCCESS, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
+
+UNLOGGED_OPTIONS = ("dry_run", "show", "serve", "visit")
+"""With one of these options a task only shows something, or replies to another machine."""
 
 DESCRIPTION = """\
 Set up and operate a highly available mail server on Pacemaker.
@@ -173,9 +178,16 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
 
 def _module_name(command: str, argv: Sequence[str]) -> str:
     """Return the name of the module that implements a subcommand for this command line."""
-    if list(argv) == ["setup", "--answer"]:
+    if list(argv) == REMOTE_CALL:
         return "mailha.cli.setup_answer"
     return module_name(command)
+
+
+def _is_task(argv: Sequence[str], options: argparse.Namespace) -> bool:
+    """Return True if the command line runs a task, whose output belongs in the journal."""
+    if options.command not in TASKS or list(argv) == REMOTE_CALL:
+        return False
+    return not any(getattr(options, name, False) for name in UNLOGGED_OPTIONS)
 
 
 def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:
@@ -211,6 +223,7 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
             if options.needs_root(options) and os.geteuid() != 0:
                 raise errors.NotRoot(f"this command needs root, but your uid is {os.geteuid()}",
                                      remedy="use sudo")
+            screen.is_logged = _is_task(argv, options)
             code = options.run(machine, screen, options)
     except _UsageError as error:
         screen.error(str(error))
@@ -230,6 +243,12 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
         return INTERRUPTED
     # The only place that may catch everything: a traceback does not help an administrator.
     except Exception as error:
+        trace = journal.format_traceback(error)
+        journal.log(trace, "ERROR")
+        if "--debug" in argv:
+            screen.debug(trace)
+        if screen.has_dialogue:
+            screen.is_logged = False        # the exception's text may contain a password
         screen.error(f"internal error: {type(error).__name__} at "
                      f"{internal_error.location_of(error)}: {error}; please report this bug to the "
                      "authors of mailha")

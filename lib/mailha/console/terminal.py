@@ -15,6 +15,7 @@ import time
 from typing import Sequence, TextIO
 
 from mailha.common import errors
+from mailha.console import journal
 
 WIDTH = 79
 """The width of wrapped text. It is not 80, because some terminals wrap at the last column."""
@@ -54,6 +55,9 @@ class Terminal:
     stdout, stderr: the streams, or None if the process does not have them.
     program: the prefix for the lines on stderr.
     failure: the error text of the first failed write to stdout, or "".
+    is_logged: True if the journal gets a copy of the output.
+    has_dialogue: True if the command reads answers or passwords. Its paragraphs and warnings may
+        repeat them, so the journal gets only the output of line(), and errors without quotations.
     """
 
     def __init__(self, stdout: TextIO | None, stderr: TextIO | None) -> None:
@@ -61,6 +65,8 @@ class Terminal:
         self._stderr = stderr
         self.failure = ""
         self.program = "mailha"
+        self.is_logged = False
+        self.has_dialogue = False
 
     def say(self, text: str = "", *, indent: int = 0) -> None:
         """Print a wrapped paragraph, or an empty line.
@@ -69,15 +75,23 @@ class Terminal:
         """
         margin = " " * indent
         self._print(wrap(text, first=margin, indent=margin) or [""])
+        self._log_prose(text)
 
     def items(self, items: Sequence[tuple[str, str]]) -> None:
         """Print a list. Each item has a label, followed by its wrapped and indented text."""
         width = max((len(label) for label, _ in items), default=0) + 2
         for label, text in items:
             self._print(wrap(text, first=label.ljust(width), indent=" " * width))
+            self._log_prose(f"{label} {text}")
 
     def line(self, text: str) -> None:
         """Print text without wrapping it, such as a command to copy, a table row or a help text."""
+        self._print([text])
+        if self.is_logged:
+            journal.log(text)
+
+    def relay(self, text: str) -> None:
+        """Like line(), but without the journal: for the output of a unit, or a wrong answer."""
         self._print([text])
 
     def table(self, rows: Sequence[Sequence[str]], notes: Sequence[str] = ()) -> None:
@@ -99,15 +113,28 @@ class Terminal:
 
     def without_stdout(self) -> Terminal:
         """Return a terminal that prints only warnings and errors."""
-        return Terminal(None, self._stderr)
+        quiet = Terminal(None, self._stderr)
+        quiet.is_logged, quiet.has_dialogue = self.is_logged, self.has_dialogue
+        return quiet
 
     def warn(self, text: str) -> None:
         """Print a warning as one line."""
         _write(self._stderr, f"{self.program}: warning: {errors.one_line(text)}\n")
+        self._log_prose(f"warning: {text}", "WARNING")
 
     def error(self, text: str) -> None:
         """Print an error as one line."""
         _write(self._stderr, f"{self.program}: {errors.one_line(text)}\n")
+        if self.is_logged:
+            journal.log(journal.without_input(text) if self.has_dialogue else text, "ERROR")
+
+    def debug(self, text: str) -> None:
+        """Print text to stderr as it is."""
+        _write(self._stderr, f"{text}\n")
+
+    def _log_prose(self, text: str, level: str = "INFO") -> None:
+        if self.is_logged and not self.has_dialogue:
+            journal.log(text, level)
 
     def _print(self, lines: Sequence[str]) -> None:
         """Print lines to stdout, and remember the first failure."""

@@ -124,7 +124,7 @@ def follow(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> No
     # Unmounting the mail disk would kill this process if its working directory were on it.
     os.chdir("/")
     try:
-        unit.follow(machine, terminal.line)
+        unit.follow(machine, terminal.relay)
     except unit.TaskKilled:
         if arguments[0] in safeguard.TASKS:
             MailPlacement(local(machine)).restore("")

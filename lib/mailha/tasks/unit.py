@@ -9,6 +9,7 @@ unit and shows its output.
 from __future__ import annotations
 
 import contextlib
+import shlex
 import signal
 from dataclasses import dataclass
 from typing import Callable, Iterable, Iterator, NoReturn, Sequence
@@ -17,6 +18,7 @@ from mailha.agent import internal_error
 from mailha.cluster import pacemaker
 from mailha.cluster.pacemaker import TASK
 from mailha.common import errors
+from mailha.console import journal
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
@@ -65,6 +67,11 @@ class TaskRecord:
     is_done: bool = False
     error: str = ""
     is_handed_over: bool = False
+
+
+def quoted(arguments: Sequence[str]) -> str:
+    """Return the command line of a task, for a message."""
+    return f"'{shlex.join(['mailha', *arguments])}'"
 
 
 def running_task_arguments(machine: Machine) -> list[str]:
@@ -135,6 +142,8 @@ def run_steps(
     recover: called if a step fails or the unit is stopped. It returns the message.
     """
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
+    command = quoted(record.arguments)
+    journal.log(f"{command} begins")
     try:
         # Announce this task in a node attribute before looking for others, so that if both nodes
         # start a task at once, at least one sees the other. A failure is ignored, because an undo
@@ -149,6 +158,10 @@ def run_steps(
         record.error, record.is_handed_over = str(error), True
     except errors.MailhaError as error:
         record.error = recover(error) if recover else str(error)
+    if record.is_done:
+        journal.log(f"{command} is done")
+    else:
+        journal.log(f"{command}: {record.error}", "INFO" if record.is_handed_over else "ERROR")
     documents.write(machine, RECORD, record)
 
 
@@ -163,6 +176,7 @@ def _any_end_as_error() -> Iterator[None]:
     except KeyboardInterrupt:
         raise errors.Failed("the task was aborted") from None
     except Exception as error:
+        journal.log(journal.format_traceback(error), "ERROR")
         raise errors.Failed(
             f"internal error: {type(error).__name__} at {internal_error.location_of(error)}: "
             f"{error}",

@@ -69,6 +69,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     terminal.say(f"Plan: {drill.description}. Users get no mail until {drill.target} has taken "
                  f"over. That takes {'a' if drill.by_watchdog else 'half a'} minute, and longer "
                  "with large databases.")
+    terminal.has_dialogue = True
     account = _ask_account(options, drill.service.address)
     addresses = _ask_addresses(machine, terminal, options, account)
     if not options.yes and not questions.ask_yes_no("begin", NO_TERMINAL_REMEDY):

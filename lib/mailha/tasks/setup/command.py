@@ -69,6 +69,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Run setup or one of its internal parts. Return the exit code. Raises errors.MailhaError."""
+    terminal.has_dialogue = True
     if options.debug:
         logging.basicConfig(format="debug: %(message)s")
         LOG.setLevel(logging.DEBUG)

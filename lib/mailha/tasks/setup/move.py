@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import Iterator, Sequence
 
 from mailha.common import errors
+from mailha.console import journal
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, Finding
 from mailha.node.machine import Machine
@@ -338,6 +339,7 @@ def run(machine: Machine, say: Reporter) -> bool:
             _search_copy(pair, say)
         runner.run(steps(pair, plan), say)
     except errors.MailhaError as error:
+        journal.log(str(error), "ERROR")
         pair.active.write(CAUSE, f"{error}\n", 0o600)
         if isinstance(error, rehearsal.LockoutBreached):
             _protect_copy(pair)

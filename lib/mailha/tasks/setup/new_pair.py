@@ -313,7 +313,7 @@ class NewPairSetup:
     def finish(self, original: Node, nodes: Sequence[Node]) -> None:
         """Follow the migration to its end, and print the next steps."""
         self.migrating = original
-        move.follow(original, self._terminal.line)
+        move.follow(original, self._terminal.relay)
         pair = read_pair(nodes)
         self._terminal.say(
             f"{pair.site.title} is running in the cluster, on {pair.active.name}. "
