@@ -7,7 +7,7 @@ import pytest
 from fake_pair import interrupted, serving_pair
 
 from mailha.alerts import delivery
-from mailha.site import schedule
+from mailha.site import schedule, watch_settings
 
 
 @pytest.fixture(autouse=True)
@@ -55,3 +55,14 @@ def test_schedule_can_be_turned_off_on_the_other_node():
     assert "The regular switchover is off." in pair.run("schedule off", on="bob").out
     run_timer(pair)
     assert pair.result.code == 0 and not pair.applied
+
+
+def test_remedy_for_a_missing_test_mailbox_works(monkeypatch):
+    monkeypatch.setattr("getpass.getpass", lambda prompt: "secret")
+    pair = serving_pair(recipient="")
+    for machine in (pair.alice, pair.bob):
+        alerts = machine.read(watch_settings.FILE).partition("test-mailbox")[0]
+        machine.write(watch_settings.FILE, alerts, watch_settings.MODE)
+    remedy = pair.run("schedule daily 03:00").err.split("'")[1].removeprefix("mailha ")
+    assert pair.run(remedy, stdin="yes\nprobe@example.com\n\n").code == 0, pair.result
+    assert pair.run("schedule daily 03:00").code == 0

@@ -41,7 +41,7 @@ def require_suitable(machine: Machine, view: View, settings: WatchSettings) -> N
     if not settings.test_mailbox or not settings.test_password:
         raise errors.Failed(
             "without a test mailbox, it is unknown whether mail flows after a switchover",
-            remedy="add one with 'mailha setup --change'",
+            remedy="add one with 'mailha setup'",
         )
     fencing = view.situation.fencing
     if fencing.reason:
