@@ -40,8 +40,10 @@ def compare(answers, recipient="admin@example.com", dry_run=False, settings=""):
                                 "one-node": "Backup.service", "postconf": OSError(),
                                 "watch.conf": settings})
     output = io.StringIO()
-    comparison.compare_answers(Terminal(output, output), questions.Questions(
-        FakeMachine(), questions.parse(answers)), node, dry_run=dry_run)
+    terminal = Terminal(output, output)
+    given = questions.Questions(FakeMachine(), questions.parse(answers))
+    if step := comparison.compare_answers(terminal, given, node):
+        comparison.apply(terminal, given, step, dry_run=dry_run)
     return output.getvalue(), [
         element.get("value") for command in node.ran if "--modify" in command
         for element in ElementTree.fromstring(command.partition("\n")[2]).iter("recipient")]

@@ -3,10 +3,13 @@
 
 from __future__ import annotations
 
+import itertools
+import json
+
 import pytest
 from fake_pair import interrupted, serving_pair
 from fake_pair.drbd import SYNC_TIME
-from fake_pair.machine import KILLED
+from fake_pair.machine import BOOT_TIME, KILLED
 
 from mailha.products.product import Volume
 
@@ -103,3 +106,48 @@ def test_file_system_does_not_grow_after_a_failover():
     code, _, err = pair.run("grow --yes")
     assert code == 1 and f"{PLACE} is not mounted any more" in err
     assert sizes(pair, "/dev/sdb") == (100, 150, 150)
+
+
+ADD = f"grow --yes {PLACE} +20G"
+
+
+@pytest.mark.extended
+def test_size_is_not_added_twice_by_the_other_node():
+    def again(pair):
+        pair.clock.sleep(SYNC_TIME)
+        pair.run(ADD, on="bob")
+
+    for pair in interrupted(with_larger_local_disks, ADD, again=again):
+        assert sizes(pair, "/dev/drbd0") == (120, 120, 120)
+    pair.run(ADD)
+    assert sizes(pair, "/dev/drbd0") == (140, 140, 140)
+
+
+@pytest.mark.extended
+def test_size_is_not_added_twice_after_a_reboot_before_any_change():
+    changes = {"systemd-run", "lvextend", "resize", "resize2fs", "--modify", "--delete"}
+    for position in itertools.count():
+        pair, counter = with_larger_local_disks(), itertools.count()
+
+        def before_command(argv):
+            if changes.intersection(argv) and next(counter) == position:
+                pair.alice.reboot()
+            pair.require_alive()
+
+        pair.before_command = before_command
+        if pair.run(ADD).code == 0:
+            break
+        pair.clock.sleep(BOOT_TIME + SYNC_TIME)
+        assert pair.run(ADD, on="bob").code == 0, pair.result
+        assert sizes(pair, "/dev/drbd0") == (120, 120, 120)
+    assert position > 6
+
+
+@pytest.mark.parametrize("node", ["alice", "bob"])
+def test_addition_of_release_1_1_is_not_repeated(node):
+    pair = with_larger_local_disks()
+    addition = {"place": PLACE, "amount": 20 * G, "base": 80 * G}
+    pair.alice.write("/var/lib/mailha/grow.json", json.dumps(addition))
+    assert "has already added 20 GiB" in pair.run(ADD, on=node).out
+    pair.run(ADD, on=node)
+    assert sizes(pair, "/dev/drbd0") == (120, 120, 120)

@@ -167,3 +167,35 @@ def test_old_machine_is_unpaired_before_the_new_one_joins():
     pair.run(REPLACE)
     assert not is_paired_after["RevokeSecrets"]
     assert pair.alice.files.exists(peer_file)
+
+
+def test_final_waits_of_release_1_1_are_continued():
+    pair = serving_pair()
+    record = '{"arguments": ["replace", "bob"], "is_done": false, "error": ""}'
+    pair.alice.write("/run/mailha/task/record.json", record)
+    assert pair.run(REPLACE).code == 0 and "The new bob has joined" in pair.result.out
+    assert "bob is online" in pair.run(REPLACE).err
+
+
+def test_final_waits_are_continued_after_another_task():
+    pair = with_new_machine(serving_pair())
+    pair.at_moment = lambda kind, text: text.startswith("after FinishReplacement") and kill(pair)
+    assert pair.run(REPLACE).code == 1
+    assert pair.run("switchover --yes").code == 0
+    assert pair.run(REPLACE).code == 0 and "The new bob has joined" in pair.result.out
+
+
+def with_used_disk():
+    pair = with_new_machine(serving_pair(mirror="mail"))
+    medium = disks.Medium(200 << 30, pair.bob.path("/archive"))
+    medium.files.mkdir()
+    disks.add(pair.bob, "/dev/sdb", medium)
+    medium.format("archive")
+    (medium.files / "invoices").write_text("2023")
+    return pair
+
+
+def test_used_disk_is_erased_after_its_name_is_typed_once():
+    pair = with_used_disk()
+    pair.run("replace bob --disk /dev/sdb --disk data1", stdin="/dev/sdb\ny\n")
+    assert_is_replaced(pair)

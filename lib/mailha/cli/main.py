@@ -87,6 +87,10 @@ class _Parser(argparse.ArgumentParser):
             self.error(self._unknown_option(unknown[0]) if unknown[0].startswith("-")
                        else f"unexpected argument '{' '.join(unknown)}'"
                        + _suggestion(unknown[0], self._option_names()))
+        if getattr(options, "dry_run", False):
+            for action in self._actions:        # an internal option has no dry run
+                if action.help == argparse.SUPPRESS and getattr(options, action.dest, None) is True:
+                    self.error(f"--dry-run and {action.option_strings[0]} cannot be combined")
         return options, unknown
 
     def error(self, message: str) -> NoReturn:

@@ -62,6 +62,7 @@ class Questions:
     agreed: the names of the questions that a command-line option has answered with yes.
     is_resumed: True while this run continues the dialogue of one that a restart has ended. No
         question is then repeated, unless its answer is no longer valid.
+    is_dry_run: True if the answers are remembered only until this run ends.
     """
 
     def __init__(self, machine: Machine, given: dict[str, str] | None, agreed: Sequence[str] = ()
@@ -76,6 +77,7 @@ class Questions:
                             for name, answer in parse(_read_remembered(machine)).items()}
         self._has_failed = False
         self.is_resumed = False
+        self.is_dry_run = False
 
     @property
     def is_unattended(self) -> bool:
@@ -299,6 +301,8 @@ class Questions:
 
     def _save(self) -> None:
         """Write the remembered answers to their file."""
+        if self.is_dry_run:
+            return
         text = "".join(f"{key}: {value}\n" for key, value in self._remembered.items())
         self._machine.files.make_directory(DIRECTORY, 0o700)
         self._machine.files.write_atomic(REMEMBERED_FILE, text.encode(), 0o600)

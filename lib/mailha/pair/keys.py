@@ -53,10 +53,14 @@ def fingerprint(machine: Machine, address: str) -> str:
 
 
 def authorize_key(machine: Machine, key: str) -> str:
-    """Authorize a key for root on this machine, and return the fingerprints of the host keys.
+    """Authorize a key for root on this machine, and return the fingerprints of the host keys."""
+    key = parse_key(key)
+    authorize(machine, lambda line: line == key, [key])
+    return host_fingerprints(machine)
 
-    Raises errors.Failed unless the key comes from 'mailha setup' on another machine.
-    """
+
+def parse_key(key: str) -> str:
+    """Return the line for a key. Raises errors.Failed unless it comes from 'mailha setup'."""
     # A terminal may have broken the line.
     match = re.fullmatch(
         rf"(ssh-ed25519|ecdsa-sha2-nistp256)([A-Za-z0-9+/=]+){COMMENT}", "".join(key.split())
@@ -66,9 +70,7 @@ def authorize_key(machine: Machine, key: str) -> str:
             "this is not a key from 'mailha setup'",
             remedy="copy the whole line that 'mailha setup' shows, with its quotes",
         )
-    key = f"{match[1]} {match[2]} {COMMENT}"
-    authorize(machine, lambda line: line == key, [key])
-    return host_fingerprints(machine)
+    return f"{match[1]} {match[2]} {COMMENT}"
 
 
 def host_fingerprints(machine: Machine) -> str:

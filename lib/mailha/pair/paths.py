@@ -13,8 +13,6 @@ TESTED_DEVICES = f"{DIRECTORY}/proved"
 
 It stays on both nodes, for `mailha check`.
 """
-UNTESTED_CONVERSION = f"{DIRECTORY}/untested-conversion"
-"""An empty file that exists until a converted pair has passed its switchover test."""
 KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
 
 BACKUP_SUFFIX = ".before-mailha"

@@ -10,6 +10,7 @@ A small task needs only the first two files. The modules next to the folders are
 
 task            show a plan, ask for confirmation, run it, show the status
 unit            run the steps in the background, as mailha-task.service
+unfinished      the record of what an interrupted task has done
 arguments       the common options
 roles           find the active node, and check that the standby is ready
 safeguard       end a task with mail running

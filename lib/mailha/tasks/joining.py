@@ -24,7 +24,6 @@ def log_in(machine: Machine, terminal: Terminal, address: str, *, may_wait: bool
 
     may_wait: at a terminal, wait until the administrator has allowed the login.
     """
-    key = public_key(machine)
     host = Node(machine, address, address)
     problem = _read_name(host)
     if not problem:
@@ -35,7 +34,7 @@ def log_in(machine: Machine, terminal: Terminal, address: str, *, may_wait: bool
         f"Root cannot log in to the other machine yet ({problem}). Run this command there "
         f"as root.{check} The key is removed again at the end:"
     )
-    terminal.line(f"    mailha setup --join '{key}'")
+    terminal.line(f"    mailha setup --join '{public_key(machine)}'")
     if may_wait and sys.stdin is not None and sys.stdin.isatty():
         terminal.say(
             f"Waiting: the login is tried every {RETRY_INTERVAL:.0f} s. It needs "

@@ -4,14 +4,16 @@
 The command shows its plan and asks for confirmation. It then starts "the unit",
 mailha-task.service, which runs the same command again with --in-unit and applies the steps.
 Meanwhile the first process shows the unit's output, and at the end the status of the pair.
+
+A prompt may wait for hours, and holds no lock. So a task changes nothing before it has the lock of
+unit.start(). There it repeats its checks, unless it has not waited for an answer.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import shlex
-from typing import Callable, Sequence
+from typing import Callable, Collection, Iterable, Iterator, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.console import questions, status_screen
@@ -22,7 +24,9 @@ from mailha.pair.node import local
 from mailha.status import remote
 from mailha.steps import runner
 from mailha.steps.placement import MailPlacement
+from mailha.steps.roles import SetService
 from mailha.steps.step import Step
+from mailha.steps.switchover import FinishSync, SwitchOverTo, WaitForSync
 from mailha.tasks import safeguard, unit
 from mailha.tasks.safeguard import Safeguard
 
@@ -31,53 +35,110 @@ NO_TERMINAL_REMEDY = "run the command in a terminal, or with --yes"
 HANDED_OVER = 3
 """The exit code if the task continues on the other node."""
 
-Steps = Callable[[], Sequence[Step]]
-"""Returns the steps of a task for the current state of the pair.
 
-It is called once to show the plan, and again inside the unit.
-"""
+class TaskPlan(NamedTuple):
+    """A task for the current state of the pair.
+
+    arguments: the arguments of `mailha` from which the unit computes the same steps.
+    introduce: runs the checks. It returns a description of the task, or raises errors.Failed.
+    """
+
+    arguments: Sequence[str]
+    steps: Sequence[Step]
+    introduce: Callable[[], str]
 
 
-def follow_if_running(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
-    """If an earlier run has started this command's unit, follow it to its end and return True.
+def follow_if_running(machine: Machine, terminal: Terminal, options: argparse.Namespace,
+                      is_same: Callable[[list[str]], bool] = lambda words: not words) -> bool:
+    """If an earlier run has started this task's unit, follow it to its end and return True.
+
+    is_same: see find_running().
 
     Raises errors.Failed if a different task is running, or if this task fails.
     """
-    if options.in_unit:
+    running = find_running(machine, options, is_same)
+    if running is None:
         return False
-    arguments = unit.running_task_arguments(machine)
-    if not arguments:
-        unit.require_none_elsewhere(machine)
-        return False
-    command = shlex.join(["mailha", *arguments])
-    if arguments[0] != options.command or options.dry_run:
-        raise errors.Failed(f"'{command}' is running on this node",
-                            remedy=f"'mailha {arguments[0]}' shows its progress, and 'systemctl "
-                                   f"stop {unit.UNIT}' aborts it")
-    terminal.say(f"'{command}' is already running.")
-    follow(machine, terminal, arguments)
-    show_final_status(machine, terminal, is_probed=arguments[0] in safeguard.TASKS)
+    terminal.say(f"{unit.quoted(running.arguments)} is already running.")
+    follow(machine, terminal, running)
+    show_final_status(machine, terminal, is_probed=options.command in safeguard.TASKS)
     return True
 
 
+def find_running(machine: Machine, options: argparse.Namespace,
+                 is_same: Callable[[list[str]], bool]) -> unit.TaskRecord | None:
+    """Return the record of this task if it is running. Raises errors.Failed if another one is.
+
+    is_same: gets the arguments of the running task, without its name and --ignore. It returns True
+        if that task does what this command line asks for.
+    """
+    if options.in_unit:
+        return None
+    running = unit.running_task(machine)
+    if running and running.arguments[:1] == [options.command]:
+        words = [word for word in running.arguments[1:] if not word.startswith("--ignore=")]
+        if not running.pid and not options.dry_run and is_same(words):
+            return running
+    unit.require_idle(machine)
+    return None
+
+
 def perform(machine: Machine, terminal: Terminal, options: argparse.Namespace,
-            arguments: Sequence[str], steps: Steps, introduce: Callable[[], str]) -> None:
+            make_plan: Callable[[], TaskPlan]) -> None:
     """Show the plan, ask for confirmation, and apply the plan. Raises errors.Failed.
 
-    arguments: the arguments of `mailha` from which the unit computes the same steps.
-    introduce: returns a description of the task, or raises errors.Failed to refuse it.
+    make_plan: called to show the plan, again after the prompt, and again inside the unit.
     """
     if options.in_unit:
         guard = Safeguard(machine, terminal.line)
-        unit.run_steps(machine, lambda: guard.around(steps()), terminal.line, guard.recover)
+        unit.run_steps(machine, lambda: _unit_steps(machine, guard, make_plan().steps),
+                       terminal.line, guard.recover)
         return
-    introduction, plan = introduce(), steps()
-    if all(step.done() for step in plan):
+    plan = make_plan()
+    introduction, shown = plan.introduce(), outline(plan.steps)
+
+    def check_again() -> None:
+        if not options.yes:
+            current = make_plan()
+            require_shown(shown, outline(current.steps))
+            current.introduce()
+
+    if all(step.done() for step in plan.steps):
         terminal.say(introduction)
         if not options.dry_run:
             show_final_status(machine, terminal)
-    elif confirm_plan(terminal, options, introduction, plan):
-        launch(machine, terminal, arguments)
+    elif confirm_plan(terminal, options, introduction, plan.steps):
+        launch(machine, terminal, plan.arguments, check_again, shown)
+
+
+def _unit_steps(machine: Machine, guard: Safeguard, steps: Sequence[Step]) -> Iterator[Step]:
+    """Yield the confirmed steps. Raises errors.Failed if the roles have not lasted to the end."""
+    require_shown(unit.read_record(machine).outline, outline(steps))
+    yield from guard.around(steps)
+    for step in steps:
+        if isinstance(step, (SwitchOverTo, SetService)) and not step.done():
+            raise errors.Failed(f"the step '{step.title}' was undone before the task ended",
+                                remedy="'mailha why' shows the cause")
+
+
+def outline(steps: Iterable[Step]) -> list[str]:
+    """Return what the steps do, for require_shown(). Their titles must not vary by themselves.
+
+    The waits for config-sync are omitted, because they come and go with that resource.
+    """
+    return [f"{step.node.name}: {step.title}" for step in steps
+            if not isinstance(step, (FinishSync, WaitForSync))]
+
+
+def require_shown(shown: Collection[str] | None, current: Iterable[str]) -> None:
+    """Raise errors.Failed if the current outline of a plan has a part that was not confirmed.
+
+    A part may disappear. shown is None for a task that was handed over.
+    """
+    for part in current:
+        if shown is not None and part not in shown:
+            raise errors.Failed(f"nothing was changed, because the plan is different now ({part})",
+                                remedy="run the command again to see the new plan")
 
 
 def confirm_plan(terminal: Terminal, options: argparse.Namespace, introduction: str,
@@ -97,10 +158,10 @@ def confirm(terminal: Terminal, options: argparse.Namespace) -> bool:
     return not options.dry_run
 
 
-def launch(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> None:
-    """Start the unit, follow it, and show the status. Raises errors.Failed."""
-    unit.start(machine, arguments)
-    follow(machine, terminal, arguments)
+def launch(machine: Machine, terminal: Terminal, arguments: Sequence[str],
+           prepare: Callable[[], None] = lambda: None, shown: list[str] | None = None) -> None:
+    """Start the unit, follow it, and show the status; see unit.start(). Raises errors.Failed."""
+    follow(machine, terminal, unit.start(machine, arguments, prepare, shown))
     show_final_status(machine, terminal, is_probed=arguments[0] in safeguard.TASKS)
 
 
@@ -119,16 +180,16 @@ def show_final_status(machine: Machine, terminal: Terminal, *, is_probed: bool =
                             remedy="the status above shows the cause")
 
 
-def follow(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> None:
+def follow(machine: Machine, terminal: Terminal, started: unit.TaskRecord) -> None:
     """Show the output of the unit until it has ended. Raises errors.Failed."""
     # Unmounting the mail disk would kill this process if its working directory were on it.
     os.chdir("/")
     try:
-        unit.follow(machine, terminal.relay)
+        unit.follow(machine, terminal.relay, started)
     except unit.TaskKilled:
-        if arguments[0] in safeguard.TASKS:
+        if started.arguments[0] in safeguard.TASKS:
             MailPlacement(local(machine)).restore("")
         raise
     except KeyboardInterrupt:
-        raise KeyboardInterrupt(f"The task continues in the background; 'mailha {arguments[0]}' "
-                                "shows its progress.") from None
+        raise KeyboardInterrupt("The task continues in the background; "
+                                f"{unit.quoted(started.arguments)} shows its progress.") from None

@@ -9,8 +9,10 @@ unit and shows its output.
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 import signal
+import uuid
 from dataclasses import dataclass
 from typing import Callable, Iterable, Iterator, NoReturn, Sequence
 
@@ -20,6 +22,7 @@ from mailha.cluster.pacemaker import TASK
 from mailha.common import errors
 from mailha.console import journal
 from mailha.node import documents
+from mailha.node.files import lock_holder
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
@@ -31,6 +34,9 @@ UNIT = "mailha-task.service"
 
 DIRECTORY = "/run/mailha/task"
 LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
+
+LOCK = f"{DIRECTORY}/lock/start"
+"""Held until the unit has started. Only root can enter its directory: a reader can lock a file."""
 
 IN_UNIT_OPTION = "--in-unit"
 """The option that tells the command that it is running inside the unit."""
@@ -61,12 +67,23 @@ class TaskRecord:
 
     arguments: the arguments that `mailha` was called with.
     error: why the task ended early.
+    run_id: distinguishes two runs of one command.
+    outline: the confirmed plan; see task.require_shown(). None if the unit does not compare it.
+    pid: the process that does the work, if the unit only stands for it; see reserved().
     """
 
     arguments: list[str]
     is_done: bool = False
     error: str = ""
     is_handed_over: bool = False
+    run_id: str = ""
+    outline: list[str] | None = None
+    pid: int = 0
+
+
+def read_record(machine: Machine) -> TaskRecord:
+    """Return the record of the most recent task. It has no arguments if there was none."""
+    return documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
 
 
 def quoted(arguments: Sequence[str]) -> str:
@@ -74,10 +91,16 @@ def quoted(arguments: Sequence[str]) -> str:
     return f"'{shlex.join(['mailha', *arguments])}'"
 
 
+def running_task(machine: Machine) -> TaskRecord | None:
+    """Return the record of the task that is running on this node, if there is one."""
+    record = read_record(machine)
+    return record if record.arguments and _is_active(machine) else None
+
+
 def running_task_arguments(machine: Machine) -> list[str]:
     """Return the arguments of the task that is running on this node, [] if there is none."""
-    record = documents.read(machine, RECORD, TaskRecord)
-    return record.arguments if record and _is_active(machine) else []
+    running = running_task(machine)
+    return running.arguments if running else []
 
 
 def _is_active(machine: Machine) -> bool:
@@ -101,13 +124,87 @@ def require_none_elsewhere(machine: Machine) -> None:
         if node != pacemaker.own_name(machine, TIMEOUT):
             raise errors.Failed(
                 f"'mailha {command}' is running on {node}",
-                remedy=f"run the same command on {node} to see its progress",
+                remedy=f"wait until it has ended, or follow it on {node}",
             )
 
 
-def start(machine: Machine, arguments: Sequence[str]) -> None:
-    """Start the unit. Raises errors.Failed, for example if it is already running."""
-    documents.write(machine, RECORD, TaskRecord(list(arguments)))
+def require_idle(machine: Machine) -> None:
+    """Raise errors.Failed if a task is running on any node."""
+    if running := running_task(machine):
+        command = quoted(running.arguments)
+        remedy = f"{command} shows its progress, and 'systemctl stop {UNIT}' aborts it"
+        if pid := running.pid:
+            remedy = f"wait until it has ended, or press Ctrl-C in its terminal (process {pid})"
+        raise errors.Failed(f"{command} is running on this node", remedy=remedy)
+    require_none_elsewhere(machine)
+
+
+@contextlib.contextmanager
+def _locked(machine: Machine) -> Iterator[None]:
+    """Keep other tasks from starting. Raises errors.Failed if one is starting or running."""
+    machine.files.make_directory(DIRECTORY)
+    machine.files.make_directory(os.path.dirname(LOCK), 0o700)
+    lock = machine.files.lock(LOCK)
+    if lock is None:
+        pid = lock_holder(machine.root + LOCK)
+        raise errors.Failed(
+            "another task is starting on this node" + (f" (process {pid})" if pid else ""),
+            remedy="wait until it has ended",
+        )
+    try:
+        require_idle(machine)
+        yield
+    finally:
+        lock.release()
+
+
+def start(
+    machine: Machine,
+    arguments: Sequence[str],
+    prepare: Callable[[], None] = lambda: None,
+    outline: list[str] | None = None,
+) -> TaskRecord:
+    """Start the unit. Raises errors.Failed, for example if a task is already running.
+
+    prepare: the last checks, and all changes that precede the unit. It runs under the lock.
+    """
+    record = TaskRecord(list(arguments), run_id=uuid.uuid4().hex, outline=outline)
+    with _locked(machine):
+        prepare()
+        _start(machine, record, ["/usr/sbin/mailha", arguments[0], IN_UNIT_OPTION, *arguments[1:]])
+    return record
+
+
+@contextlib.contextmanager
+def reserved(machine: Machine, name: str) -> Iterator[None]:
+    """Exclude other tasks on both nodes while this process does the work. Raises errors.Failed.
+
+    The unit only waits for this process, so the reservation ends even if the process is killed.
+    """
+    record = TaskRecord([name], run_id=uuid.uuid4().hex, pid=os.getpid())
+    wait = ["tail", f"--pid={record.pid}", "--sleep-interval=0.2", "--follow", "/dev/null"]
+    with _locked(machine):
+        _start(machine, record, wait)
+    try:
+        _announce(machine, name)
+        yield
+    finally:
+        if read_record(machine).run_id == record.run_id:
+            machine.children.run(["systemctl", "stop", UNIT], timeout=TIMEOUT, accept=range(256))
+
+
+def _announce(machine: Machine, name: str) -> None:
+    """Announce this task in a node attribute. Raises errors.Failed if another node has one.
+
+    In this order, at least one of two tasks that start at once sees the other.
+    """
+    with contextlib.suppress(errors.Failed):  # an undo may run without a cluster
+        pacemaker.set_attribute(machine, TASK, name, TIMEOUT)
+    require_none_elsewhere(machine)
+
+
+def _start(machine: Machine, record: TaskRecord, command: Sequence[str]) -> None:
+    documents.write(machine, RECORD, record)
     machine.files.write_atomic(LOG, b"", 0o600)
     machine.children.run(
         [
@@ -116,16 +213,13 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
             "--collect",
             f"--unit={UNIT}",
             "--working-directory=/",
-            f"--description=mailha {arguments[0]}",
+            f"--description=mailha {record.arguments[0]}",
             f"--property=StandardOutput=append:{LOG}",
             f"--property=StandardError=append:{LOG}",
             f"--property=TimeoutStopSec={STOP_TIMEOUT}",
             f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {TASK} --delete "
             "2>/dev/null'",
-            "/usr/sbin/mailha",
-            arguments[0],
-            IN_UNIT_OPTION,
-            *arguments[1:],
+            *command,
         ],
         timeout=TIMEOUT,
     )
@@ -141,16 +235,11 @@ def run_steps(
 
     recover: called if a step fails or the unit is stopped. It returns the message.
     """
-    record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
+    record = read_record(machine)
     command = quoted(record.arguments)
     journal.log(f"{command} begins")
     try:
-        # Announce this task in a node attribute before looking for others, so that if both nodes
-        # start a task at once, at least one sees the other. A failure is ignored, because an undo
-        # may run without a cluster.
-        with contextlib.suppress(errors.Failed):
-            pacemaker.set_attribute(machine, TASK, "".join(record.arguments[:1]), TIMEOUT)
-        require_none_elsewhere(machine)
+        _announce(machine, "".join(record.arguments[:1]))
         with _any_end_as_error() if recover else contextlib.nullcontext():
             runner.run(steps(), say)
         record.is_done = True
@@ -205,19 +294,28 @@ def wait_for_predecessor(other: Node) -> None:
     wait_until(TIMEOUT, lambda: not other.succeeds(["systemctl", "--quiet", "is-active", UNIT]))
 
 
-def follow(machine: Machine, show: Reporter) -> None:
-    """Show the unit's output until it has ended. Raises errors.Failed if the task has failed."""
+def follow(machine: Machine, show: Reporter, started: TaskRecord | None = None) -> None:
+    """Show the unit's output until it has ended. Raises errors.Failed if the task has failed.
+
+    started: the task to follow; by default the most recent one.
+    """
+    started = started or read_record(machine)
     lines_shown = 0
     while True:
         is_running = bool(running_task_arguments(machine))
         lines = machine.files.read(LOG, 64 << 20).decode("utf-8", "replace").split("\n")[:-1]
+        record = read_record(machine)
+        if record.run_id != started.run_id:
+            raise errors.Failed(
+                f"{quoted(started.arguments)} has ended, and another task has replaced its result",
+                remedy=f"'journalctl -t {journal.TAG}' shows it",
+            )
         for line in lines[lines_shown:]:
             show(line)
         lines_shown = len(lines)
         if not is_running:
             break
         machine.clock.sleep(POLL)
-    record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     if record.is_handed_over:
         raise HandedOver(record.error)
     if record.error:

@@ -12,7 +12,7 @@ import shlex
 import shutil
 import signal
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
@@ -36,10 +36,11 @@ class Killed(BaseException):
 
 @dataclass
 class Process:
-    """A running `mailha`, or a unit."""
+    """A running `mailha`, or a unit. units: the units that end when it is killed."""
 
     machine: PairMachine
     is_dead: bool = False
+    units: list[str] = field(default_factory=list)
 
 
 class PairFiles(Files):
@@ -207,6 +208,10 @@ class PairMachine(FakeMachine):
             stack.callback(self.pair.processes.pop)
             with contextlib.suppress(Killed):
                 yield
+            if self.pair.processes[-1].is_dead and self.is_up:
+                for unit in self.pair.processes[-1].units:
+                    with self.process():
+                        self.systemd.stop(unit)
 
     def power_off(self, *, is_clean=True):
         """Stop the machine. Unless that is clean, the cluster waits for a fencing."""

@@ -232,6 +232,8 @@ def systemd_run(machine, command):
         unit = machine.add_unit(timer, active=True)
         return machine.clock.after(float(delay.rstrip("s")), lambda: elapse(unit))
     machine.add_unit(name, active=True)
+    if argv[0] == "tail":  # it waits for the process that has started it
+        return machine.pair.processes[-1].units.append(name)
     if options.has("--wait", "--scope"):
         return run()
     return machine.pair.in_background(machine, run)

@@ -22,7 +22,7 @@ from mailha.site.backup_target import TargetCheck
 from mailha.site.docker import engine
 from mailha.status.gather import View
 from mailha.steps import transitions
-from mailha.tasks import roles, task
+from mailha.tasks import roles, task, unit
 from mailha.tasks.backup.backup_result import BackupRecorder
 from mailha.tasks.backup.plan import Backup, BackupPlan, plan_backup
 
@@ -124,13 +124,13 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.dry_run:
         _show_plan(terminal, plan, command)
         return 0
-    if (
-        options.stop
-        and not options.yes
-        and os.isatty(0)
-        and not questions.ask_yes_no("begin", task.NO_TERMINAL_REMEDY)
-    ):
-        raise errors.Failed("nothing was changed")
+    if options.stop and not options.yes and os.isatty(0):
+        if not questions.ask_yes_no("begin", task.NO_TERMINAL_REMEDY):
+            raise errors.Failed("nothing was changed")
+        view = roles.read_view(machine)
+        current = _plan(machine, Terminal(None, None), options, view)
+        task.require_shown(_outline(plan), _outline(current))
+        plan = current or plan
     with recorder.running():
         code = Backup(machine, plan, terminal.line).run(command, targets.check_process)
         ending = f"{command[0]} {describe_exit(code)}"
@@ -170,7 +170,15 @@ def _plan(
         if not options.stop:
             _require_consent_to_live_files(terminal, omitted)
         omitted = [name for name in omitted if name != CONTAINERS]
+    if options.stop:
+        unit.require_idle(machine)  # another task would treat the stop as a failure
     return plan._replace(databases=without(plan.databases, omitted, terminal.warn))
+
+
+def _outline(plan: BackupPlan | None) -> list[str]:
+    if plan is None:
+        return ["this node is the standby"]
+    return [f"stop {name}" for name in plan.stopped]
 
 
 def _require_consent_to_live_files(terminal: Terminal, omitted: list[str]) -> None:

@@ -12,6 +12,7 @@ from mailha.common import errors, text_files
 from mailha.console import questions
 from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
+from mailha.tasks import task, unit
 from mailha.tasks.drill import final_check, probe_messages, report
 from mailha.tasks.drill.mail import DrillAccount, has_smtp
 from mailha.tasks.drill.run import Drill, write_page
@@ -64,6 +65,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if options.visit:
         terminal.line(final_check.answer(sys.stdin.read()))
         return
+    unit.require_idle(machine)
     drill = Drill(machine, terminal.say, terminal.warn, switchover=options.switchover,
                   by_watchdog=options.watchdog)
     terminal.say(f"Plan: {drill.description}. Users get no mail until {drill.target} has taken "
@@ -74,7 +76,12 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     addresses = _ask_addresses(machine, terminal, options, account)
     if not options.yes and not questions.ask_yes_no("begin", NO_TERMINAL_REMEDY):
         raise errors.Failed("nothing was done", remedy="run it again at a suitable time")
-    result, refusals = drill.run(account, addresses, require_smtp=bool(options.mail_to))
+    with unit.reserved(machine, options.command):
+        if not options.yes or sys.stdin.isatty():       # a question has waited
+            current = Drill(machine, terminal.say, lambda warning: None,
+                            switchover=options.switchover, by_watchdog=options.watchdog)
+            task.require_shown([drill.description], [current.description])
+        result, refusals = drill.run(account, addresses, require_smtp=bool(options.mail_to))
     for line in report.text(result):
         terminal.line(line)
     terminal.say(f"The same timeline as a chart: {write_page(machine, result)}. 'mailha why' shows "

@@ -104,6 +104,11 @@ class Drill:
         if addresses:
             senders += self._smtp_senders(mailbox, addresses, require_smtp)
         self._require_spare_vote()  # recheck: the prompts and greylisting may take minutes
+        if failover.find(self._machine, self._cib)[1] != self.old_node:
+            raise errors.Failed(
+                f"the drill has not begun, because {self.old_node} is no longer the active node",
+                remedy="run it again",
+            )
         begin = self._fail_over(senders)
         accepted, refused = self._final_check(senders[-1].path.account)
         for sender in senders:

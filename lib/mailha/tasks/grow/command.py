@@ -5,19 +5,22 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import re
+from typing import Iterator, Sequence
 
 from mailha.agent.values import Invalid
 from mailha.cluster import pacemaker
 from mailha.console.terminal import Terminal
-from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.node.space import format_size
 from mailha.pair import access
-from mailha.pair.node import TIMEOUT, local
+from mailha.pair.node import TIMEOUT, Node, local
+from mailha.products.product import Volume
 from mailha.site import model
-from mailha.tasks import arguments, task, unit
+from mailha.steps.step import Step
+from mailha.tasks import arguments, task, unfinished, unit
 from mailha.tasks.grow import plan
-from mailha.tasks.grow.addition import RECORD, Addition, resume_or_begin
+from mailha.tasks.grow.steps import ResizeMirror
 
 DESCRIPTION = """\
 Enlarge the mail disk without downtime: the logical volumes under DRBD, DRBD
@@ -58,46 +61,110 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Enlarge the disks. Raises errors.Failed or Invalid."""
-    # Both arguments are optional, so argparse would take a single SIZE for the DIRECTORY.
     words = [word for word in (options.directory, options.size) if word is not None]
-    directories = [word for word in words if word.startswith("/")]
-    requests = [plan.SizeRequest.parse(word) for word in words if word not in directories]
-    if len(directories) > 1 or len(requests) > 1:
-        raise Invalid("specify at most one directory and one size")
-    if task.follow_if_running(machine, terminal, options):
-        machine.files.remove(RECORD)
+    directory, request = _parse(words)
+    here = local(machine)
+    site = model.read(here)
+    volumes = plan.choose(site.volumes, directory, request)
+
+    def is_same(running: list[str]) -> bool:
+        its_directory, its_request = _parse(running)
+        return (
+            its_request == request and plan.choose(site.volumes, its_directory, request) == volumes
+        )
+
+    def check_again(shown: list[str]) -> None:
+        if not options.yes:
+            with _log_in(machine, site) as nodes:
+                current = plan.plan(nodes, volumes, _with_base(nodes, volumes, request))
+            task.require_shown(shown, _outline(current.steps))
+
+    if options.in_unit:
+        _run_in_unit(machine, terminal, site, volumes, request)
         return
-    request = next(iter(requests), None)
-    with contextlib.ExitStack() as logins:
-
-        def make_plan() -> tuple[plan.GrowPlan, Addition | None]:
-            here = local(machine)
-            site = model.read(here)
-            volumes = plan.choose(site.volumes, "".join(directories), request)
-            own_name = pacemaker.own_name(machine, TIMEOUT)
-            other = next(name for name in site.nodes if name != own_name)
-            nodes = [here, logins.enter_context(access.other_node(machine, other))]
-            if request is None or not request.is_added:
-                return plan.plan(nodes, volumes, request), None
-            addition = resume_or_begin(machine, nodes, volumes[0].place, request.amount)
-            return plan.plan(nodes, volumes, request._replace(base=addition.base)), addition
-
-        if options.in_unit:
-            unit.run_steps(machine, lambda: make_plan()[0].steps, terminal.line)
+    if task.follow_if_running(machine, terminal, options, is_same):
+        _forget(terminal, [here], volumes)
+        return
+    with _log_in(machine, site) as nodes:
+        steps, remarks = plan.plan(nodes, volumes, _with_base(nodes, volumes, request))
+        if not steps and request and request.is_added:
+            terminal.say(f"An interrupted run has already added {format_size(request.amount)}.")
+            if not options.dry_run:
+                terminal.say("To add as much again, repeat the command.")
+                _forget(terminal, nodes, volumes)
             return
-        (steps, remarks), addition = make_plan()
-    if addition and not steps:
-        terminal.say(f"An interrupted run has already added {format_size(addition.amount)}.")
-        if not options.dry_run:
-            terminal.say("To add as much again, repeat the command.")
-            machine.files.remove(RECORD)
-        return
     if not steps:
         terminal.say("The disk already has this size.")
         return
     introduction = " ".join(["The disk grows without downtime. It cannot shrink again.", *remarks])
     if task.confirm_plan(terminal, options, introduction, steps):
-        if addition:
-            documents.write(machine, RECORD, addition)
-        task.launch(machine, terminal, ["grow", *words])
-        machine.files.remove(RECORD)
+        shown = _outline(steps)
+        task.launch(machine, terminal, ["grow", *words], lambda: check_again(shown), shown)
+        _forget(terminal, [here], volumes)
+
+
+def _outline(steps: Sequence[Step]) -> list[str]:
+    """Omit DRBD's step, which a resumed run gains when the resync ends."""
+    return task.outline(step for step in steps if not isinstance(step, ResizeMirror))
+
+
+def _parse(words: Sequence[str]) -> tuple[str, plan.SizeRequest | None]:
+    """Return the directory or "", and the size. Raises Invalid."""
+    # Both arguments are optional, so argparse would take a single SIZE for the DIRECTORY.
+    directories = [word for word in words if word.startswith("/")]
+    requests = [plan.SizeRequest.parse(word) for word in words if word not in directories]
+    if len(directories) > 1 or len(requests) > 1:
+        raise Invalid("specify at most one directory and one size")
+    return "".join(directories), next(iter(requests), None)
+
+
+@contextlib.contextmanager
+def _log_in(machine: Machine, site: model.Site) -> Iterator[list[Node]]:
+    """Yield both nodes, this one first."""
+    own_name = pacemaker.own_name(machine, TIMEOUT)
+    with access.other_node(machine, next(name for name in site.nodes if name != own_name)) as other:
+        yield [local(machine), other]
+
+
+def _run_in_unit(
+    machine: Machine,
+    terminal: Terminal,
+    site: model.Site,
+    volumes: Sequence[Volume],
+    request: plan.SizeRequest | None,
+) -> None:
+    with contextlib.ExitStack() as logins:
+
+        def steps() -> list[Step]:
+            nodes = logins.enter_context(_log_in(machine, site))
+            size = _with_base(nodes, volumes, request)
+            planned = plan.plan(nodes, volumes, size).steps
+            task.require_shown(unit.read_record(machine).outline, _outline(planned))
+            if size and size.is_added:
+                entry = unfinished.growth(volumes[0].place)
+                unfinished.note(nodes, entry, f"{size.amount} {size.base + size.amount}")
+            return planned
+
+        unit.run_steps(machine, steps, terminal.line)
+
+
+def _with_base(
+    nodes: Sequence[Node], volumes: Sequence[Volume], request: plan.SizeRequest | None
+) -> plan.SizeRequest | None:
+    """Give +SIZE the size to add to: that of an interrupted run, or else the present one."""
+    if request is None or not request.is_added:
+        return request
+    place = volumes[0].place
+    base = plan.find_mount(nodes, place)[1].size
+    recorded = unfinished.read(nodes, unfinished.growth(place))
+    if match := re.fullmatch(rf"{request.amount} (\d+)", recorded):
+        base = min(base, int(match[1]) - request.amount)
+    return request._replace(base=base)
+
+
+def _forget(terminal: Terminal, nodes: Sequence[Node], volumes: Sequence[Volume]) -> None:
+    """Let the next +SIZE add again. Call this last, when the success has been reported."""
+    if terminal.failure:
+        return  # the exit code is 1, which invites a second run
+    for volume in volumes:
+        unfinished.forget(nodes, unfinished.growth(volume.place))

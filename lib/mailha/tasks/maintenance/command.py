@@ -42,16 +42,21 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Start or end the maintenance. Raises errors.Failed."""
-    if task.follow_if_running(machine, terminal, options):
-        return
-    view = roles.read_view(machine)
-    if options.verb == "on":
-        _on(machine, terminal, options, view)
-    else:
-        _off(machine, terminal, options, view)
+
+    def is_same(words: list[str]) -> bool:
+        view = roles.read_view(machine)
+        node = options.node or (view.situation.here if options.verb == "on" else "")
+        return words == ([options.verb, roles.node_named(view, node)] if node else ["off"])
+
+    def make_plan() -> task.TaskPlan:
+        plan = _on if options.verb == "on" else _off
+        return plan(machine, options, roles.read_view(machine))
+
+    if not task.follow_if_running(machine, terminal, options, is_same):
+        task.perform(machine, terminal, options, make_plan)
 
 
-def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View) -> None:
+def _on(machine: Machine, options: argparse.Namespace, view: View) -> task.TaskPlan:
     node = roles.node_named(view, options.node or view.situation.here)
     other = roles.other_node(view, node)
 
@@ -64,15 +69,13 @@ def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace, view:
         roles.require_ready(machine, view, other, options.ignore)
         return _describe_absence(view, node, other)
 
-    def steps() -> list[Step]:
-        take_out = SetService(machine, node, in_service=False)
-        if view.active != node:
-            return [take_out]
+    steps: list[Step] = []
+    if view.active == node:
         # The switchover comes first, so that the mail can move back if it does not start.
-        return [*switchover_steps(machine, view, other, options.ignore), take_out]
-
+        steps += switchover_steps(machine, view, other, options.ignore)
+    steps.append(SetService(machine, node, in_service=False))
     command = ["maintenance", "on", node, *arguments.ignore_options(options.ignore)]
-    task.perform(machine, terminal, options, command, steps, introduce)
+    return task.TaskPlan(command, steps, introduce)
 
 
 def _describe_absence(view: View, node: str, other: str) -> str:
@@ -96,7 +99,7 @@ def _describe_absence(view: View, node: str, other: str) -> str:
     return " ".join(sentences)
 
 
-def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View) -> None:
+def _off(machine: Machine, options: argparse.Namespace, view: View) -> task.TaskPlan:
     status = view.situation.status
     nodes = [roles.node_named(view, options.node)] if options.node else status.standby
 
@@ -118,10 +121,8 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
             return f"{options.node or 'Each node'} is already in service."
         return f"{errors.join_names(out_of_service)} will be in service again."
 
-    def steps() -> list[Step]:
-        return [SetService(machine, node, in_service=True) for node in nodes]
-
+    steps = [SetService(machine, node, in_service=True) for node in nodes]
     command = ["maintenance", "off"]
     if options.node:
-        command.append(options.node)
-    task.perform(machine, terminal, options, command, steps, introduce)
+        command += nodes
+    return task.TaskPlan(command, steps, introduce)

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import argparse
+from typing import Iterator, NamedTuple
 
 from mailha.common import errors
 from mailha.console import questions
@@ -16,10 +17,11 @@ from mailha.pair.node import Node, local
 from mailha.site import model
 from mailha.site.replacement import RECORD, Replacement, unfinished_replacement
 from mailha.status.gather import View
+from mailha.steps import proofs
 from mailha.steps.standby import standby_changes
 from mailha.steps.step import Step
 from mailha.sync import peers
-from mailha.tasks import arguments, joining, preflight, roles, task, unit
+from mailha.tasks import arguments, joining, preflight, roles, task, unfinished, unit
 from mailha.tasks.replace import plan
 from mailha.tasks.replace.steps import digests
 
@@ -31,6 +33,32 @@ receives the users, packages and configuration, is restarted once to test its fe
 cluster. The old machine's keys stop working."""
 
 NO_TERMINAL_REMEDY = "run the command in a terminal"
+
+RESUME_WITHIN = 7 * 86400
+"""Seconds for which the final waits can be resumed. Later, the command means a new replacement."""
+
+
+class CheckedReplacement(NamedTuple):
+    """A replacement that has passed the checks.
+
+    is_off: True if Pacemaker knows that the old machine is off.
+    given_up: the contents of disks that the administrator has given up; see mailha.steps.proofs.
+    """
+
+    new_pair: plan.NewPair
+    planned: Replacement
+    is_off: bool
+    given_up: list[str]
+
+    @property
+    def outline(self) -> list[str]:
+        """What the administrator confirms; see task.require_shown()."""
+        planned = self.planned
+        return [
+            f"the new machine has the host key {peers.fingerprint(planned.host_keys[0])}",
+            *(f"{name} is disabled" for name in planned.conflicts),
+            *(f"{name} is erased" for name in (*planned.disks, *self.given_up)),
+        ]
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -66,10 +94,24 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Replace the node. Raises errors.Failed."""
+
+    def is_same(words: list[str]) -> bool:
+        node = roles.node_named(_read_view(machine), options.node)
+        return words[:1] == [node] and _hardware_options(options) in ([], words[1:])
+
     if options.in_unit:
         unit.run_steps(machine, lambda: _steps(machine, options.node), terminal.line)
-    elif not task.follow_if_running(machine, terminal, options):
+    elif not task.follow_if_running(machine, terminal, options, is_same):
         _ask_and_start(machine, terminal, options, _read_view(machine))
+
+
+def _hardware_options(options: argparse.Namespace) -> list[str]:
+    words = [f"--disk={disk}" for disk in options.disk]
+    if options.bmc:
+        words.append(f"--bmc={options.bmc}")
+    if options.plug:
+        words.append(f"--plug={options.plug}")
+    return words
 
 
 def _read_view(machine: Machine) -> View:
@@ -84,24 +126,31 @@ def _read_view(machine: Machine) -> View:
         ) from None
 
 
-def _steps(machine: Machine, node: str) -> list[Step]:
-    """Return the steps of the replacement that _ask_and_start() has saved."""
+def _steps(machine: Machine, node: str) -> Iterator[Step]:
+    """Yield the steps of the replacement that _ask_and_start() has saved."""
     planned, here = unfinished_replacement(machine), local(machine)
-    if planned is None:
-        if _has_joined(machine, _read_view(machine), node):
-            return plan.final_waits(machine, model.read(here), node)
+    site = model.read(here)
+    if planned:
+        new_pair = plan.pair_with(site, here, _new_machine(machine, planned))
+        yield from plan.steps(machine, new_pair, planned)
+    elif _joined_at(machine, _read_view(machine), node):
+        yield from plan.final_waits(machine, site, node)
+    else:
         raise errors.Failed(f"{RECORD} is missing", remedy="run 'mailha replace' again")
-    return plan.steps(
-        machine, plan.pair_with(model.read(here), here, _new_machine(machine, planned)), planned
-    )
+    unfinished.forget([here], unfinished.replacement(node))
 
 
-def _has_joined(machine: Machine, view: View, node: str) -> bool:
-    """Return True if the last task has replaced the node, but has not finished its final waits."""
-    last = documents.read(machine, unit.RECORD, unit.TaskRecord)
-    if last is None or last.is_done or last.arguments != ["replace", node]:
-        return False
-    return node in view.situation.status.online and not machine.files.exists(RECORD)
+def _joined_at(machine: Machine, view: View, node: str) -> str:
+    """Return when the new machine has joined, if only the final waits are left; else ""."""
+    situation = view.situation
+    if (
+        node == situation.here
+        or node not in situation.status.online
+        or machine.files.exists(RECORD)
+    ):
+        return ""
+    joined = unfinished.read([local(machine)], unfinished.replacement(node))
+    return joined if joined.isdigit() and machine.clock.wall() < int(joined) + RESUME_WITHIN else ""
 
 
 def _new_machine(machine: Machine, planned: Replacement) -> Node:
@@ -112,6 +161,7 @@ def _ask_and_start(
     machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
 ) -> None:
     """Run the checks, ask for confirmation, save the plan, and start mailha-task.service."""
+    confirmed: list[str] = []
 
     def confirm(warning: str, word: str) -> None:
         terminal.warn(warning)
@@ -120,14 +170,63 @@ def _ask_and_start(
             and questions.read(f"type '{word}' to continue: ", NO_TERMINAL_REMEDY) != word
         ):
             raise errors.Failed(f"that is not '{word}', so nothing was changed")
+        confirmed.append(word)
+
+    def require_confirmed(warning: str, word: str) -> None:
+        if word not in confirmed:
+            task.require_shown([], [warning])
 
     node, here = roles.node_named(view, options.node), local(machine)
-    if _has_joined(machine, view, node):
-        site = model.read(here)
-        waits = plan.final_waits(machine, site, node)
-        if task.confirm_plan(terminal, options, f"The new {node} has joined the pair.", waits):
-            _launch(machine, terminal, site, node)
+    if joined := _joined_at(machine, view, node):
+        _resume_waits(machine, terminal, options, node, joined)
         return
+    shown = _check(machine, terminal, options, view, confirm)
+    new_pair, planned, pair = shown.new_pair, shown.planned, shown.new_pair.pair
+
+    def prepare() -> None:
+        current = shown
+        if confirmed or not options.yes:
+            current = _check(machine, terminal, options, _read_view(machine), require_confirmed)
+            task.require_shown(shown.outline, current.outline)
+        for subject in current.given_up:
+            proofs.record(pair.standby, subject)
+        if not current.is_off:
+            here.run(["stonith_admin", "--confirm", node])
+        authorize_peer(here, pair.standby)
+        documents.write(machine, RECORD, current.planned)
+
+    terminal.items(standby_changes(pair, new_pair.inventory, planned.conflicts))
+    steps = plan.steps(machine, new_pair, planned)
+    if task.confirm_plan(terminal, options, _introduction(new_pair, planned), steps):
+        task.launch(machine, terminal, ["replace", node, *_hardware_options(options)], prepare)
+        _show_next_steps(terminal, pair.site, node)
+
+
+def _resume_waits(
+    machine: Machine, terminal: Terminal, options: argparse.Namespace, node: str, joined: str
+) -> None:
+    here = local(machine)
+    site = model.read(here)
+
+    def keep_entry() -> None:
+        """Release 1.1 had it in the record of the last task, which the start replaces."""
+        unfinished.note([here], unfinished.replacement(node), joined)
+
+    waits = plan.final_waits(machine, site, node)
+    if task.confirm_plan(terminal, options, f"The new {node} has joined the pair.", waits):
+        task.launch(machine, terminal, ["replace", node], keep_entry)
+        _show_next_steps(terminal, site, node)
+
+
+def _check(
+    machine: Machine,
+    terminal: Terminal,
+    options: argparse.Namespace,
+    view: View,
+    confirm: plan.Confirm,
+) -> CheckedReplacement:
+    """Log in to the new machine, and run the checks. Raises errors.Failed."""
+    node, here = roles.node_named(view, options.node), local(machine)
     site = plan.require_possible(machine, view, node)
     if options.disk and not site.mirror:
         raise errors.Failed("this pair does not use DRBD", remedy="omit --disk")
@@ -139,12 +238,12 @@ def _ask_and_start(
     pair = new_pair.pair
     preflight.require_network_mounts(pair, new_pair.inventory, pair.site.contents.machine)
     planned.conflicts = plan.conflicts(new_pair)
-    changes = standby_changes(pair, new_pair.inventory, planned.conflicts)
     planned.bmc, planned.plug = options.bmc or planned.bmc, options.plug or planned.plug
     planned.fencing = plan.choose_fencing(pair, planned.bmc, planned.plug, confirm)
     planned.softdog = plan.choose_softdog(pair, confirm)
+    given_up: list[str] = []
     if site.mirror:
-        planned.disks = plan.choose_disks(pair, options.disk or planned.disks, confirm)
+        planned.disks, given_up = plan.choose_disks(pair, options.disk or planned.disks, confirm)
     else:
         plan.require_shared_disks(view, pair)
     is_off = plan.is_old_machine_off(machine, view, node)
@@ -154,24 +253,11 @@ def _ask_and_start(
             "the mail disk. Continue only if you have checked that it is permanently off",
             node,
         )
-    terminal.items(changes)
-    if not task.confirm_plan(
-        terminal,
-        options,
-        _introduction(new_pair, planned),
-        plan.steps(machine, new_pair, planned),
-    ):
-        return
-    if not is_off:
-        here.run(["stonith_admin", "--confirm", node])
-    authorize_peer(here, new)
-    documents.write(machine, RECORD, planned)
-    _launch(machine, terminal, site, node)
+    return CheckedReplacement(new_pair, planned, is_off, given_up)
 
 
-def _launch(machine: Machine, terminal: Terminal, site: model.Site, node: str) -> None:
-    """Apply the steps, and say what is left for the administrator."""
-    task.launch(machine, terminal, ["replace", node])
+def _show_next_steps(terminal: Terminal, site: model.Site, node: str) -> None:
+    """Say what is left for the administrator."""
     terminal.say(
         f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "
         "disk: it contains the passwords for the fencing devices, the alerts and the "
@@ -206,9 +292,9 @@ def _resume_or_begin_replacement(
             f"{node}, and start its sshd",
         )
     access.trust(machine, address, keys)
-    unfinished = unfinished_replacement(machine)
-    if unfinished and unfinished.host_keys == keys:
-        return unfinished, True
+    earlier = unfinished_replacement(machine)
+    if earlier and earlier.host_keys == keys:
+        return earlier, True
     return Replacement(node, address, keys, digests(local(machine))), False
 
 

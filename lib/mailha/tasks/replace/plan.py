@@ -38,6 +38,7 @@ from mailha.steps import (
     fencing,
     fencing_changes,
     local_mail,
+    proofs,
     queue_mounts,
     watch_timer,
 )
@@ -236,9 +237,12 @@ def _file_system_uuid(node: Node, device: str) -> str:
     return node.run(["blkid", "-p", "-s", "UUID", "-o", "value", device], accept=(0, 2, 8))
 
 
-def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -> list[str]:
+def choose_disks(
+    pair: Pair, requested_disks: Sequence[str], confirm: Confirm
+) -> tuple[list[str], list[str]]:
     """Return the new machine's disks for DRBD: the given ones, or else those of the old machine.
 
+    The second list identifies the contents that were given up; see mailha.steps.proofs.
     Changes nothing. Raises errors.Failed.
     """
     new, sizes = pair.standby, backing_sizes(pair)
@@ -251,7 +255,8 @@ def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -
             f"DRBD mirrors {len(sizes)} disks", remedy="specify --disk once for each"
         )
     if drbd.has_metadata(new, [disk.device(answer) for answer in chosen]):
-        return chosen
+        return chosen, []
+    given_up = []
     for answer, size in zip(chosen, sizes):
         device = disk.device(answer)
         if not disk.exists(new, device) and answer not in disk.volume_groups(new):
@@ -272,13 +277,13 @@ def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -
             require_other_disk(pair, device)
             disk.require_free([new], device)
             if content := disk.describe_contents(new, device, "", disk.SCAN_SECONDS):
+                given_up.append(proofs.disk_contents(new, device))
                 confirm(
                     f"{device} on {new.name} holds {content}, and all of it would be lost. If "
                     f"the old {new.name} had mail that {pair.active.name} lacks, save it first",
                     device,
                 )
-                disk.allow_erasing(new, device)
-    return chosen
+    return chosen, given_up
 
 
 def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dict[str, str]:

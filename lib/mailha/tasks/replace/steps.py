@@ -6,6 +6,7 @@ from __future__ import annotations
 import hashlib
 import re
 import secrets
+import time
 from typing import Sequence
 
 from mailha.common import errors
@@ -33,6 +34,7 @@ from mailha.steps.fencing import VerifyFencing
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.sync import peers
+from mailha.tasks import unfinished
 
 _DRBD_SECRET = re.compile(r'shared-secret *"[^"]*"')
 
@@ -346,6 +348,8 @@ class FinishReplacement(Step):
 
     def apply(self) -> None:
         """Remove the record and the key."""
+        entry = unfinished.replacement(self._pair.site.standby)
+        unfinished.note([self.node], entry, f"{time.time():.0f}")
         self.node.remove(RECORD)
         self.node.run(["sync", DIRECTORY])
         remove_keys(self._pair.nodes)

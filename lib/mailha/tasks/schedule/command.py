@@ -56,8 +56,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             terminal.warn("no alerts are configured, so only 'mailha status' will show a failure")
     elif text:
         schedule.remove(machine)
-    elif unit.running_task_arguments(machine) == [options.command]:
-        task.follow(machine, terminal, [options.command])
+    elif (running := unit.running_task(machine)) and running.arguments == [options.command]:
+        task.follow(machine, terminal, running)
     _show(machine, terminal)
 
 

@@ -56,7 +56,7 @@ def ask(
                 question,
                 present,
                 check=lambda text: (
-                    _validate(questions, nodes, link, text) or _validate_unused(nodes, text)
+                    _validate(questions, nodes, link, text) or validate_unused(nodes, text)
                 ),
             )
         )
@@ -194,7 +194,8 @@ def _ipv6_networks(node: Node) -> set[str]:
     return {str(interface.network) for _, interface in addresses.global_addresses(node, 6)}
 
 
-def _validate_unused(nodes: Sequence[Node], ip: str) -> str:
+def validate_unused(nodes: Sequence[Node], ip: str) -> str:
+    """Return the problem if another machine than the first node has an address, else ""."""
     if problem := _validate_owner(nodes, ip):
         return problem
     if ip not in kept.present(nodes[0]) and addresses.answers_ping(nodes[0], ip):

@@ -117,7 +117,7 @@ class WatchQuestions:
                 problem = self._validate_email()
             if not problem:
                 break
-            self._terminal.line(f"  {problem}")
+            self._terminal.relay(f"  {problem}")
         if settings.has_alerts:
             self.answers.update(settings_with_prefix(settings, ALERT_PREFIX))
 
@@ -205,7 +205,7 @@ class WatchQuestions:
             if not problem:
                 self.answers.update(settings_with_prefix(settings, TEST_PREFIX))
                 return
-            self._terminal.line(f"  {problem}")
+            self._terminal.relay(f"  {problem}")
             self._questions.forget("test-mailbox")
 
     def _validate_email(self) -> str:
@@ -375,8 +375,7 @@ def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: boo
     ]
     settings = dialog.settings
     steps = [*watch_timer.settings_steps(pair, dialog.answers), *watch_timer.timer_steps(pair)]
-    # With an answers file, comparison.compare_answers() has already printed the warnings and set
-    # the recipient.
+    # With an answers file, the warnings are already printed and the recipient is set.
     if not questions.is_unattended:
         warn_of_undeliverable_alerts(terminal, questions, pair.active, settings)
         if dialog.recipient and not settings.has_alerts:

@@ -236,12 +236,20 @@ def _try_new_password(pair: Pair, change: PairChange) -> None:
             devices.require_on(peer, fencing_changes.with_password(device, change.passwords))
 
 
-def discard_unused_passwords(machine: Machine, pair: Pair) -> None:
-    """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
-    unfinished = read(machine) or PairChange()
-    unused = [script for script in (BMC_PASSWORD, PASSWORD) if script not in unfinished.passwords]
+def new_passwords(machine: Machine, pair: Pair) -> dict[str, str]:
+    """Return the text of each new password script that an unfinished change needs."""
+    scripts = (read(machine) or PairChange()).passwords
+    return {script: pair.active.read(script + NEW_PASSWORD_SUFFIX) or "" for script in scripts}
+
+
+def restore_new_passwords(pair: Pair, earlier: Mapping[str, str]) -> None:
+    """Remove the passwords that plan() has tested. earlier: the result of new_passwords()."""
     for node in pair.nodes:
-        node.remove(*(script + NEW_PASSWORD_SUFFIX for script in unused))
+        for script in (BMC_PASSWORD, PASSWORD):
+            if earlier.get(script):
+                node.write(script + NEW_PASSWORD_SUFFIX, earlier[script], 0o700)
+            else:
+                node.remove(script + NEW_PASSWORD_SUFFIX)
 
 
 def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import ipaddress
 from dataclasses import replace
+from typing import Callable
 
 from mailha.common import errors
 from mailha.console.questions import Questions
@@ -26,6 +27,7 @@ from mailha.tasks.setup import (
     watchdog_questions,
 )
 from mailha.tasks.setup.change import PairChange
+from mailha.tasks.setup.other_node import require_unchanged
 from mailha.tasks.setup.steps import addresses, node_timeout
 
 NONE = "none"
@@ -212,13 +214,25 @@ class ChangeQuestions:
             )
         return answers
 
-    def apply(self, pair: Pair, *, dry_run: bool) -> bool:
+    def apply(
+        self, pair: Pair, *, dry_run: bool, when_accepted: Callable[[], None] = lambda: None
+    ) -> bool:
         """Verify the answers, show the plan, and apply it. Return True if anything was changed.
 
         Even without new answers, this replaces an old floating address that is left in a file.
 
+        when_accepted: called before the unit starts, which may end with a reset of this node.
+
         Raises errors.Failed.
         """
+        earlier_passwords, is_saved = change.new_passwords(self._machine, pair), False
+
+        def prepare() -> None:
+            nonlocal is_saved
+            self._check_and_save(pair, planned)
+            is_saved = True
+            when_accepted()
+
         try:
             planned = self._plan(pair)
             steps = change.steps(self._machine, pair, planned)
@@ -228,25 +242,36 @@ class ChangeQuestions:
             self._warn(pair, planned)
             runner.show(steps, self._terminal.line)
             if dry_run or not self._questions.agree("load", "apply the pending steps"):
+                if not dry_run and not self._questions.is_unattended:
+                    raise errors.Failed("nothing was changed")
                 self._terminal.say("Nothing was changed.")
                 return False
-            # The local node has no SSH address, so it sorts first.
-            here, other = sorted(pair.nodes, key=lambda node: bool(node.address))
             ports = addresses.ipv4_only_ports(pair.active) if planned.address6 else []
-            authorize_peer(here, other)
-            if planned.watchdog:
-                authorize_peer(other, here)
-            documents.write(
-                self._machine,
-                change.RECORD,
-                replace(planned, is_last=not self._questions.is_unattended),
-            )
+            started = unit.start(self._machine, ["setup"], prepare)
         finally:
-            change.discard_unused_passwords(self._machine, pair)
-        unit.start(self._machine, ["setup"])
-        task.follow(self._machine, self._terminal, ["setup"])
+            if not is_saved:
+                change.restore_new_passwords(pair, earlier_passwords)
+        task.follow(self._machine, self._terminal, started)
         self._show_next_steps(pair, planned, ports)
         return True
+
+    def _check_and_save(self, pair: Pair, planned: PairChange) -> None:
+        """Repeat the checks after a dialogue, and save the change for the unit."""
+        if not self._questions.is_unattended:
+            require_unchanged(pair)
+            change.plan(pair, planned, {}, lambda node, address: None)
+            if planned.watchdog:
+                watchdog.require_possible(self._machine, pair, planned.watchdog.kind)
+        # The local node has no SSH address, so it sorts first.
+        here, other = sorted(pair.nodes, key=lambda node: bool(node.address))
+        authorize_peer(here, other)
+        if planned.watchdog:
+            authorize_peer(other, here)
+        documents.write(
+            self._machine,
+            change.RECORD,
+            replace(planned, is_last=not self._questions.is_unattended),
+        )
 
     def _plan(self, pair: Pair) -> PairChange:
         try:
@@ -269,8 +294,8 @@ class ChangeQuestions:
         unfinished = self._change.watchdog
         if not unfinished and not self._asks_watchdog:
             return None
-        last_task = documents.read(self._machine, unit.RECORD, unit.TaskRecord)
-        if unfinished and last_task and last_task.error and not last_task.is_handed_over:
+        last_task = unit.read_record(self._machine)
+        if unfinished and last_task.error and not last_task.is_handed_over:
             self._terminal.warn(f"the last attempt failed: {last_task.error}")
         nodes = sorted(pair.nodes, key=lambda node: bool(node.address))
         dialog = watchdog_questions.WatchdogQuestions(

@@ -7,10 +7,11 @@ import argparse
 import logging
 import sys
 
+from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.keys import authorize_key
+from mailha.pair.keys import authorize_key, parse_key
 from mailha.pair.node import LOG
 from mailha.site import closed_ports
 from mailha.sync import peers
@@ -70,6 +71,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Run setup or one of its internal parts. Return the exit code. Raises errors.MailhaError."""
     terminal.has_dialogue = True
+    _require_one_action(options)
     if options.debug:
         logging.basicConfig(format="debug: %(message)s")
         LOG.setLevel(logging.DEBUG)
@@ -88,18 +90,46 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         unit.start(machine, ["setup"])
     elif options.load_ports:
         terminal.say("Nothing was changed." if options.dry_run else ports.reload(machine))
+    elif options.join and options.dry_run:
+        parse_key(options.join)
+        terminal.say("The other machine would be allowed to log in here. Nothing was changed.")
     elif options.join:
         fingerprints = authorize_key(machine, options.join)
         terminal.say("The other machine may log in here until its setup is done. Check that the "
                      "fingerprint it displayed is one of these:")
         terminal.line(fingerprints)
-    elif unit.running_task_arguments(machine) == undo_pair.ARGUMENTS and not options.dry_run:
-        undo_pair.follow(machine, terminal)
     else:
         try:
-            if not task.follow_if_running(machine, terminal, options):
+            if not _follow_if_running(machine, terminal, options):
                 session.run(machine, terminal, options)
         except unit.HandedOver as handover:
             terminal.say(str(handover))
             return task.HANDED_OVER
     return 0
+
+
+def _follow_if_running(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
+    """Follow a running change or undo. Return True if nothing else was asked for."""
+    if options.undo:
+        running = task.find_running(machine, options, lambda words: words == ["--undo"])
+        if running:
+            undo_pair.follow(machine, terminal, running)
+        return running is not None
+    has_followed = task.follow_if_running(machine, terminal, options,
+                                          lambda words: not words and not options.change)
+    return has_followed and not options.answers     # the file may ask for something else
+
+
+def _require_one_action(options: argparse.Namespace) -> None:
+    """Raise errors.Failed if run() would ignore one of the options."""
+    actions = []
+    if options.join:
+        actions.append("--join")
+    if options.load_ports:
+        actions.append("--load-ports")
+    if actions and options.answers:
+        actions.append("--answers")
+    actions += [f"--{name}" for name in ("undo", "change") if getattr(options, name)]
+    if len(actions) > 1:
+        raise errors.Failed(f"{actions[0]} and {actions[1]} cannot be combined",
+                            remedy="omit one of them")

@@ -15,6 +15,7 @@ from mailha.site import devices, model
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Site
 from mailha.steps import runner
+from mailha.steps.step import Step
 from mailha.tasks.setup import alert_questions, change, change_questions, inventory_screen
 from mailha.tasks.setup.alert_answers import RECIPIENT, wants_no_alerts
 from mailha.tasks.setup.change_questions import NONE
@@ -23,18 +24,18 @@ from mailha.tasks.setup.running_pair import CONVERT
 from mailha.tasks.setup.steps import alerts
 
 
-def compare_answers(terminal: Terminal, questions: Questions, node: Node, *, dry_run: bool) -> None:
-    """Check the answers file against the pair, and apply the alert address in it.
+def compare_answers(terminal: Terminal, questions: Questions, node: Node) -> Step | None:
+    """Check the answers file against the pair. Return the step for a new alert address in it.
 
     Raises errors.Failed, for example if an answer differs from the pair's current setting and
     cannot be applied.
     """
     if not questions.is_unattended:
-        return
+        return None
     try:
         site = model.read(node)
     except errors.Failed:
-        return  # not a pair; the caller reports that
+        return None  # not a pair; the caller reports that
     answers = questions.given("")
     settings = alert_questions.settings_with_answers(questions, node, site.recipient)
     if wants_no_alerts(answers.get(RECIPIENT, "")) and settings.alert_to:
@@ -54,8 +55,13 @@ def compare_answers(terminal: Terminal, questions: Questions, node: Node, *, dry
     recipient = answers.get(RECIPIENT) or NONE
     step = alerts.SetRecipient(node, site, recipient)
     if wants_no_alerts(recipient) or step.done():
-        return
+        return None
     questions.require_valid(RECIPIENT, lambda _, text: alerts.recipient_error(node, text))
+    return step
+
+
+def apply(terminal: Terminal, questions: Questions, step: Step, *, dry_run: bool) -> None:
+    """Apply the result of compare_answers(), or only show it. Raises errors.Failed."""
     if dry_run or not questions.agree("load", step.title):
         runner.show([step], terminal.line)
     else:

@@ -55,6 +55,8 @@ def confirm_erasing(
         if was_given_up:
             remedy = f"an earlier run was to erase it; to continue, answer 'erase: {name}'"
         raise errors.Failed(f"{name} holds {content}", remedy=remedy)
+    if questions.is_dry_run:
+        return
     for node in sharing or [host]:
         proofs.record(node, subject)
 

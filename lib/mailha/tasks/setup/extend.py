@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from mailha.pair.paths import UNTESTED_CONVERSION
 from mailha.products import programs
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -20,6 +19,7 @@ from mailha.site.patch import Patch
 from mailha.steps import cluster, config_sync, corosync, local_mail, units
 from mailha.steps.standby import standby_steps
 from mailha.steps.step import Step
+from mailha.tasks import unfinished
 from mailha.tasks.extension import Extension
 from mailha.tasks.setup.steps import adoption, postfix
 from mailha.tasks.setup.steps.adoption import Adoption
@@ -75,7 +75,7 @@ def steps(extension: Extension) -> list[Step]:
     result += [local_mail.RelayLocalMail(node, pair, new_programs) for node in pair.nodes]
     result += [local_mail.SetRelayOrigin(node, active) for node in pair.nodes]
     result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
-    if extension.converts or any(node.exists(UNTESTED_CONVERSION) for node in pair.nodes):
+    if extension.converts or unfinished.read(pair.nodes, unfinished.CONVERSION):
         result.append(adoption.SwitchoverTest(pair))
     return result
 

@@ -123,14 +123,14 @@ class NewPairSetup:
                 ],
                 self._terminal.line,
             )
-            self._terminal.say(
-                "Nothing was changed. The next run offers these answers as defaults."
-            )
+            self._terminal.say("Nothing was changed.")
             return
         if changes or not all(step.done() for step in cluster_steps[:2]):
             changes.append(("  Cluster", _describe_cluster(links, answers.node_timeout)))
         keeping.describe()
         self._confirm_plan(pair, nodes, answers, changes, fencing_tests)
+        if not self._questions.is_unattended:
+            self._check_again(pair, nodes, answers)
         # The settings hold the typed secrets, for which a postponed run does not ask again.
         runner.run(settings, self._terminal.line)
         keeping.prepare()
@@ -168,6 +168,15 @@ class NewPairSetup:
         if ip6 and not any(canonical(ip6) in kept.present(node) for node in nodes):
             address_questions.validate_ipv6(nodes, ip6)
         return links
+
+    def _check_again(self, pair: Pair, nodes: Sequence[Node], answers: SiteQuestions) -> None:
+        """Repeat the checks after the prompt. Those of the disks run again before the migration."""
+        self._check_machines(nodes)
+        ip = pair.site.ip
+        if not answers.installed_address and (
+            problem := address_questions.validate_unused(pair.nodes, ip)
+        ):
+            raise errors.Failed(f"{ip}: {problem}", remedy="run 'mailha setup' again")
 
     def _confirm_plan(
         self,
@@ -383,16 +392,18 @@ def _describe_plan(
 
 
 def _ask(answers: SiteQuestions, nodes: Sequence[Node], *, dry_run: bool) -> Pair:
-    """Ask the questions. In a dry run, remove the password scripts that they have created."""
-    new_files = {}
-    for node in nodes:
-        new_files[node] = [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)]
-    try:
-        return answers.ask()
-    finally:
-        if dry_run:
-            for node, paths in new_files.items():
-                node.remove(*paths)
+    """Ask the questions. In a dry run, restore the password scripts that they write."""
+    with contextlib.ExitStack() as restore:
+        for node in nodes if dry_run else ():
+            for script in (BMC_PASSWORD, PASSWORD):
+                for path in (script, script + BACKUP_SUFFIX):
+                    if node.exists(path):
+                        node.run(["cp", "-a", "--", path, f"{path}.dry-run"])
+                        restore.callback(node.run, ["mv", "--", f"{path}.dry-run", path])
+                    else:
+                        restore.callback(node.remove, path)
+        pair = answers.ask()
+    return pair
 
 
 def _migration_addresses(

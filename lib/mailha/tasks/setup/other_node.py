@@ -20,7 +20,7 @@ from mailha.site import model
 from mailha.site.model import Pair
 from mailha.steps import corosync
 from mailha.sync import peers
-from mailha.tasks import joining, preflight
+from mailha.tasks import joining, preflight, task
 from mailha.tasks.setup import lock
 
 
@@ -57,7 +57,6 @@ class OtherNodeLogin:
         names: the names of both nodes, if the cluster cannot be queried for them.
         """
         address = self._questions.proposed("other") or peer_address(self._machine, names)
-        public_key(self._machine)  # creates setup's SSH key if it does not exist yet
         self.logins.enter_context(access.temporary_key(self._machine, address))
         if problem := self._validate(address):
             raise errors.Failed(
@@ -142,3 +141,18 @@ def read_pair(nodes: Sequence[Node]) -> Pair:
     raise errors.Failed(
         "cannot determine the active node", remedy="'mailha check' may show the reason"
     )
+
+
+def require_unchanged(pair: Pair) -> None:
+    """Raise errors.Failed if the pair has changed since read_pair(), as it may during a prompt."""
+    task.require_shown(_outline(pair), _outline(read_pair(pair.nodes)))
+
+
+def _outline(pair: Pair) -> list[str]:
+    site = pair.site
+    return [
+        f"{pair.active.name} is the active node",
+        *(f"{ip} is a floating address" for ip in site.ips),
+        *(f"{volume.device} is a mail disk" for volume in site.volumes),
+        *(f"{directory} moves with the mail" for directory in site.contents.mounts),
+    ]

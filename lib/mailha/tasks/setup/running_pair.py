@@ -15,14 +15,16 @@ from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
+from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.site.model import Pair, Site
 from mailha.steps import configuration, runner
 from mailha.steps.standby import standby_changes
-from mailha.tasks import preflight
+from mailha.tasks import preflight, unit
 from mailha.tasks.extension import moves_whole_site, plan_extension
 from mailha.tasks.setup import extend, inventory_screen
+from mailha.tasks.setup.other_node import require_unchanged
 from mailha.tasks.setup.steps.postfix import AddPostfix
 
 CONVERT, POSTFIX = "convert", "postfix"
@@ -67,20 +69,24 @@ def has_new_overrides(questions: Questions, site: Site) -> bool:
     return not named <= {inventory_screen.NOTHING, *site.contents.machine, *site.contents.mounts}
 
 
-def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
+def update(
+    machine: Machine, terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool
+) -> None:
     """Ask what to do with new services and data, and apply the answers. Raises errors.Failed."""
     running = Cluster(pair.active).configuration()
     if moves_whole_site(running, pair.site) or offer_conversion(terminal, questions, pair.site):
         try:
-            _extend(terminal, questions, pair, dry_run)
+            _extend(machine, terminal, questions, pair, dry_run)
         finally:
             questions.forget(inventory_screen.MACHINE)
         questions.forget(CONVERT)
     elif _has_postfix_outside(pair):
-        _offer_postfix(terminal, questions, pair, dry_run)
+        _offer_postfix(machine, terminal, questions, pair, dry_run)
 
 
-def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
+def _extend(
+    machine: Machine, terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool
+) -> None:
     extension = plan_extension(pair)
     is_new = inventory_screen.show(
         terminal,
@@ -110,7 +116,11 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
     if not questions.agree("load", "apply the pending steps"):
         questions.forget(CONVERT)
         raise errors.Failed("nothing was changed", remedy="run 'mailha setup' again to continue")
-    runner.run(steps, terminal.line)
+    with unit.reserved(machine, "setup"):
+        require_unchanged(pair)
+        if not questions.is_unattended:
+            preflight.require_no_fixed_address(planned, inventory)
+        runner.run(steps, terminal.line)
     inventory_screen.show_notes(terminal, planned)
     terminal.say(
         "The whole site moves with the mail. It is running on "
@@ -131,7 +141,9 @@ def _has_postfix_outside(pair: Pair) -> bool:
     return any(problems)
 
 
-def _offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
+def _offer_postfix(
+    machine: Machine, terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool
+) -> None:
     step = AddPostfix(pair)
     terminal.say(
         f"Postfix is running on {pair.active.name} outside the cluster, and does not move "
@@ -144,7 +156,9 @@ def _offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, dry_run
     elif questions.agree(
         POSTFIX, "add Postfix to the cluster; it accepts no mail for a few seconds", given="no"
     ):
-        runner.run([step], terminal.line)
+        with unit.reserved(machine, "setup"):
+            require_unchanged(pair)
+            runner.run([step], terminal.line)
     else:
         terminal.say(
             "Postfix stays as it is. To silence the warning from 'mailha check', add "

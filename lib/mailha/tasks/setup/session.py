@@ -21,9 +21,9 @@ from mailha.console.terminal import Terminal
 from mailha.findings.catalog import NOT_COMPARED
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
-from mailha.pair.keys import remove_keys
+from mailha.pair.keys import public_key, remove_keys
 from mailha.pair.node import CommandFailed, Node, local
-from mailha.pair.paths import DIRECTORY, KEY, UNTESTED_CONVERSION
+from mailha.pair.paths import DIRECTORY, KEY
 from mailha.products.catalog import mail_servers
 from mailha.site import model
 from mailha.steps.interruptions import SIGNALS
@@ -31,7 +31,7 @@ from mailha.steps.local_mail import SetRelayOrigin
 from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
 from mailha.sync import peers
-from mailha.tasks import preflight, task, unit
+from mailha.tasks import preflight, task, unfinished, unit
 from mailha.tasks.extension import moves_whole_site
 from mailha.tasks.setup import (
     alert_questions,
@@ -64,9 +64,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     questions = Questions(
         machine, load(options.answers) if options.answers else None, ["load"] if options.yes else []
     )
+    questions.is_dry_run = options.dry_run
     answers_file.validate(questions)
-    if options.undo and options.change:
-        raise errors.Failed("--undo and --change cannot be combined", remedy="omit one of them")
     if not options.undo and dissolve.read(machine):
         raise errors.Failed(
             "an earlier 'mailha setup --undo' is not finished",
@@ -130,6 +129,7 @@ class Setup:
         self._debug = debug
         self._here = local(machine)
         self._is_undoing = False
+        self._recipient_step: Step | None = None
         self._changes = change_questions.ChangeQuestions(machine, terminal, questions)
         self._new_pair = NewPairSetup(machine, terminal, questions)
         self.login = OtherNodeLogin(machine, terminal, questions)
@@ -139,6 +139,8 @@ class Setup:
         is_running, changes = self._is_in_mail_cluster(), self._changes
         if is_running:
             self._collect_changes(ask_changes)
+            if not changes.is_wanted:
+                self._set_recipient()
         elif ask_changes:
             raise errors.Failed(
                 "this machine is not in a running pair, so there is nothing to change",
@@ -275,20 +277,35 @@ class Setup:
         self._questions.require_known(
             answers_file.QUESTIONS, [name.partition(".")[0] for name in site.nodes]
         )
-        comparison.compare_answers(
-            self._terminal, self._questions, self._here, dry_run=self._dry_run
+        self._recipient_step = comparison.compare_answers(
+            self._terminal, self._questions, self._here
         )
         self._changes.collect(site, self._here, ask=ask_changes)
 
+    def _set_recipient(self) -> None:
+        """Apply the alert address in the answers file, once no other answer can be refused."""
+        step, self._recipient_step = self._recipient_step, None
+        if step:
+            comparison.apply(self._terminal, self._questions, step, dry_run=self._dry_run)
+
     def _update(self, nodes: Sequence[Node], *, has_work: bool, is_only_change: bool) -> None:
         """Apply the changes, and add new services and data. Raises errors.Failed."""
-        is_changed = self._changes.apply(read_pair(nodes), dry_run=self._dry_run)
+        is_changed = self._changes.apply(
+            read_pair(nodes), dry_run=self._dry_run, when_accepted=self._set_recipient
+        )
         # After a change at the terminal, mailha-task.service has already removed setup's SSH key
         # from the other node, so nothing more can be done in this run.
         if self._questions.is_unattended or not is_changed:
+            if not self._dry_run:
+                public_key(self._machine)  # creates KEY, which marks this run as unfinished
+            self._set_recipient()
             if has_work:
                 running_pair.update(
-                    self._terminal, self._questions, read_pair(nodes), dry_run=self._dry_run
+                    self._machine,
+                    self._terminal,
+                    self._questions,
+                    read_pair(nodes),
+                    dry_run=self._dry_run,
                 )
             if not is_only_change:
                 alert_questions.update(
@@ -320,7 +337,7 @@ class Setup:
             self._terminal, self._questions, site
         ):
             return True
-        if self._here.exists(UNTESTED_CONVERSION):
+        if unfinished.read([self._here], unfinished.CONVERSION):
             return True
         # If the whole site moves, both nodes have the same /etc/postfix, so checking one is enough.
         if moves_whole_site(running, site) and not SetRelayOrigin(self._here, self._here).done():

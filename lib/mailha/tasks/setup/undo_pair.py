@@ -6,8 +6,10 @@ from __future__ import annotations
 import argparse
 from typing import Sequence
 
+from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.pair.cluster import Cluster
 from mailha.pair.keys import authorize_peer
 from mailha.pair.node import Node
 from mailha.products import programs
@@ -16,6 +18,7 @@ from mailha.site.model import Pair
 from mailha.steps import runner
 from mailha.tasks import task, unit
 from mailha.tasks.setup import dissolve
+from mailha.tasks.setup.other_node import require_unchanged
 from mailha.tasks.setup.steps import single
 
 ARGUMENTS = ["setup", "--undo"]
@@ -40,19 +43,29 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     if not task.confirm_plan(terminal, options, introduction,
                              [*guard_steps, *dissolve.steps(nodes, single_machine)]):
         return
-    runner.run(guard_steps, terminal.line)
-    # Either node may resume the undo. Exchange the SSH keys now, while the cluster exists.
-    authorize_peer(*nodes)
-    authorize_peer(*nodes[::-1])
-    dissolve.record(nodes, single_machine)
-    unit.start(machine, ARGUMENTS)
-    follow(machine, terminal)
+
+    def prepare() -> None:
+        current: single.SingleMachine | None = single_machine
+        if not options.yes:
+            if pair:
+                dissolve.require_possible(Cluster(nodes[0]).configuration())
+                require_unchanged(pair)
+            current = dissolve.plan(pair) if pair else dissolve.read(machine)
+        if current is None:
+            raise errors.Failed("nothing was changed, because another run has finished the undo")
+        runner.run(guard_steps, terminal.line)
+        # Either node may resume the undo. Exchange the SSH keys now, while the cluster exists.
+        authorize_peer(*nodes)
+        authorize_peer(*nodes[::-1])
+        dissolve.record(nodes, current)
+
+    follow(machine, terminal, unit.start(machine, ARGUMENTS, prepare))
 
 
-def follow(machine: Machine, terminal: Terminal) -> None:
+def follow(machine: Machine, terminal: Terminal, started: unit.TaskRecord) -> None:
     """Show the output of mailha-task.service, then the manual work. Raises errors.Failed."""
     single_machine = dissolve.read(machine)
-    task.follow(machine, terminal, ARGUMENTS)
+    task.follow(machine, terminal, started)
     if single_machine is None:
         return      # the last step had already removed the plan, so the details are unknown
     terminal.say()

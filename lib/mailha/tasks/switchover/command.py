@@ -10,7 +10,6 @@ import argparse
 
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.steps.step import Step
 from mailha.steps.switchover import switchover_steps
 from mailha.tasks import arguments, roles, task
 
@@ -40,8 +39,17 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Do the switchover. Raises errors.Failed."""
-    if task.follow_if_running(machine, terminal, options):
-        return
+
+    def is_same(words: list[str]) -> bool:
+        return not options.node or words == [
+            roles.node_named(roles.read_view(machine), options.node)
+        ]
+
+    if not task.follow_if_running(machine, terminal, options, is_same):
+        task.perform(machine, terminal, options, lambda: _plan(machine, options))
+
+
+def _plan(machine: Machine, options: argparse.Namespace) -> task.TaskPlan:
     view = roles.read_view(machine)
     target = roles.node_named(view, options.node) if options.node else roles.default_target(view)
 
@@ -54,8 +62,6 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             "Users are disconnected until it has started there."
         )
 
-    def steps() -> list[Step]:
-        return switchover_steps(machine, view, target, options.ignore)
-
+    steps = switchover_steps(machine, view, target, options.ignore)
     command = ["switchover", target, *arguments.ignore_options(options.ignore)]
-    task.perform(machine, terminal, options, command, steps, introduce)
+    return task.TaskPlan(command, steps, introduce)

@@ -9,6 +9,7 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.status.gather import View
 from mailha.steps import runner
 from mailha.tasks import arguments, roles, task, unit
 from mailha.tasks.takeover import plan
@@ -46,14 +47,15 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if options.in_unit:
         unit.run_steps(machine, lambda: plan.steps(machine, view), terminal.line)
         return
-    plan.require_alone(machine, view, other)
-    risk = plan.data_loss_risk(machine, view, other)
-    if risk and not options.accept_data_loss:
-        raise errors.Failed(
-            f"{risk}, so mail may be missing",
-            remedy=f"start {other} if you can; if it is lost, run: mailha takeover "
-            f"{plan.ACCEPT_DATA_LOSS_OPTION}",
-        )
+    risk = _check(machine, options, view, other)
+    steps = plan.steps(machine, view)
+
+    def check_again() -> None:
+        current = roles.read_view(machine)
+        new_risk = _check(machine, options, current, other)
+        if new_risk and not risk:
+            task.require_shown([], [new_risk])
+        task.require_shown(task.outline(steps), task.outline(plan.steps(machine, current)))
 
     def confirm() -> None:
         """Have the administrator confirm that the other node is off, because fencing failed."""
@@ -61,7 +63,12 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         prompt = f"type '{other}' to confirm that it is off: "
         if questions.read(prompt, "run the command in a terminal").lower() != other.lower():
             raise errors.Failed(f"that is not '{other}', so nothing was started")
-        plan.require_alone(machine, roles.read_view(machine), other)
+        check_again()
+
+    def prepare() -> None:
+        if not options.yes:
+            check_again()
+        runner.run([fencing], terminal.line)
 
     fencing = FencePeer(machine, other, confirm)
     introduction = f"{here} will run the mail service without {other}."
@@ -70,9 +77,21 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             f" Mail that only {other} has will be missing. When {other} returns, DRBD keeps the "
             "two copies separate: see 'man mailha-drbd', Split brain."
         )
-    if task.confirm_plan(terminal, options, introduction, [fencing, *plan.steps(machine, view)]):
-        runner.run([fencing], terminal.line)
-        task.launch(machine, terminal, ["takeover"])
+    if task.confirm_plan(terminal, options, introduction, [fencing, *steps]):
+        task.launch(machine, terminal, ["takeover"], prepare)
+
+
+def _check(machine: Machine, options: argparse.Namespace, view: View, other: str) -> str:
+    """Return the accepted risk of missing mail, or "". Raises errors.Failed to refuse."""
+    plan.require_alone(machine, view, other)
+    risk = plan.data_loss_risk(machine, view, other)
+    if risk and not options.accept_data_loss:
+        raise errors.Failed(
+            f"{risk}, so mail may be missing",
+            remedy=f"start {other} if you can; if it is lost, run: mailha takeover "
+            f"{plan.ACCEPT_DATA_LOSS_OPTION}",
+        )
+    return risk
 
 
 def _explain_manual_fencing(terminal: Terminal, other: str) -> None:

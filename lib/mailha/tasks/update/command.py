@@ -60,12 +60,27 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         elif options.succeed:
             unit.start(machine, unit_arguments(options.ignore))
         elif not task.follow_if_running(machine, terminal, options):
-            if _confirm_plan(machine, terminal, options):
-                task.launch(machine, terminal, unit_arguments(options.ignore))
+            if planned := _confirm_plan(machine, terminal, options):
+                _launch(machine, terminal, options, planned.outline)
     except unit.HandedOver as handover:
         terminal.say(str(handover))
         return task.HANDED_OVER
     return 0
+
+
+def _launch(
+    machine: Machine, terminal: Terminal, options: argparse.Namespace, shown: list[str]
+) -> None:
+    def check_again() -> None:
+        if options.yes:
+            return
+        view = roles.read_view(machine)
+        with access.other_node(machine, plan.require_supported(view)) as other:
+            current = plan.make(machine, view, other)
+            task.require_shown(shown, current.outline)
+            plan.require_healthy(machine, current, options.ignore)
+
+    task.launch(machine, terminal, unit_arguments(options.ignore), check_again, shown)
 
 
 def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
@@ -89,7 +104,9 @@ def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespa
             view = roles.read_view(machine)
             other = stack.enter_context(access.other_node(machine, plan.require_supported(view)))
             unit.wait_for_predecessor(other)
-            planned = plan.make(machine, view, other)
+            current = plan.make(machine, view, other)
+            task.require_shown(unit.read_record(machine).outline, current.outline)
+            planned = current
             ordered = UpdateSteps(machine, planned, options.ignore, _asks_for_reboot, guard.check)
             return guard.around(ordered)
 
@@ -100,8 +117,10 @@ def _asks_for_reboot(member: Member) -> bool:
     return member.node.exists(upgrades.REBOOT_FLAG)
 
 
-def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
-    """Show the plan, and return True if it is confirmed. Raises errors.Failed to refuse."""
+def _confirm_plan(
+    machine: Machine, terminal: Terminal, options: argparse.Namespace
+) -> UpdatePlan | None:
+    """Show the plan, and return it if it is confirmed. Raises errors.Failed to refuse."""
     with access.other_node(machine, plan.require_supported(roles.read_view(machine))) as other:
         nodes = [local(machine), other]
         plan.require_tools(nodes)
@@ -124,13 +143,13 @@ def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namesp
                 f"{errors.join_names(planned.differing)}, and apt offers no update; "
                 "compare 'apt-cache policy NAME' on both nodes"
             )
-        return False
+        return None
     _introduce(terminal, planned)
     for step in UpdateSteps(
         machine, planned, options.ignore, lambda member: False, RequireMail(machine)
     ):
         terminal.line(f"[open] {step.node.name}: {step.title}")
-    return task.confirm(terminal, options)
+    return planned if task.confirm(terminal, options) else None
 
 
 def _wait_for_apt(terminal: Terminal, node: Node) -> None:

@@ -118,6 +118,18 @@ class UpdatePlan(NamedTuple):
         )
 
     @property
+    def outline(self) -> list[str]:
+        """What the administrator confirms; see task.require_shown(). The plan shows no versions."""
+        parts = [f"{self.active.name} is the active node"]
+        for member in (self.standby, self.active):
+            parts += [f"{member.name} gets {name}" for name in member.offer.pending]
+            if needs_reboot(member.offer):
+                parts.append(f"{member.name} reboots")
+        if self.needs_move:
+            parts.append(f"switch over to {self.standby.name}")
+        return parts
+
+    @property
     def is_empty(self) -> bool:
         """True if there is nothing to do."""
         return not self.is_resumed and not any(

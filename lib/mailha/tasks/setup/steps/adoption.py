@@ -17,7 +17,7 @@ from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed, Node
-from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY, UNTESTED_CONVERSION
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
@@ -27,6 +27,7 @@ from mailha.site.places import is_within
 from mailha.site.units import open_files, processes
 from mailha.steps import cluster, configuration, proofs, transitions, units
 from mailha.steps.step import Step
+from mailha.tasks import unfinished
 from mailha.tasks.setup.steps import data, holders, holding, program_settings, rehearsal
 
 COPY_LATE_FILES = r"""find "$1" -mindepth 1 -type f -newerct "@$3" -printf '%P\0' |
@@ -357,9 +358,7 @@ class SyncWholeSite(Step):
     def apply(self) -> None:
         """Change the parameter. config-sync applies it without a restart of the mail services."""
         # With this parameter the pair counts as converted, but SwitchoverTest is still to come.
-        for node in self._nodes:
-            node.make_directory(DIRECTORY, 0o700)
-            node.write(UNTESTED_CONVERSION, "", 0o600)
+        unfinished.note(self._nodes, unfinished.CONVERSION, unfinished.UNTESTED)
         self._cluster.resource(
             self._resource, "--set-parameter", "profile", "--parameter-value", "site"
         )
@@ -383,5 +382,4 @@ class SwitchoverTest(cluster.Switchover):
             raise errors.Failed(
                 f"{error}. {self._pair.active.name} is the active node again"
             ) from None
-        for node in self._pair.nodes:
-            node.remove(UNTESTED_CONVERSION)
+        unfinished.forget(self._pair.nodes, unfinished.CONVERSION)
