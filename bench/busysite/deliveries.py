@@ -92,7 +92,8 @@ def deliver(pair: Pair, batch: Batch) -> Cost:
 
 
 def _median(costs: Sequence[Cost]) -> Cost:
-    return Cost(*map(statistics.median, zip(*costs)))
+    rate = statistics.median(cost.rate for cost in costs)
+    return Cost(rate, statistics.median(cost.written for cost in costs))
 
 
 def _count_messages(pair: Pair, node: str) -> int:

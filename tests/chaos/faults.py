@@ -131,7 +131,7 @@ move
 """
 
 # More clients than Dovecot, Cyrus and Postfix admit by default, for longer than two monitors of
-# depth 10 take. Each has its own address, because the servers also limit the clients of one address.
+# depth 10 take. Each has its own address, because Dovecot also limits the clients of one address.
 TOO_MANY = rf"""
 mail_is_here
 python3 - <<'END'
