@@ -46,7 +46,7 @@ def test_lock_in_a_container_is_known_by_name_and_content(machine, name, content
 
 @pytest.mark.parametrize("path, content", [
     (f"{INBOX}/dovecot-uidlist.lock", "3095:alice"),       # doveadm, which may still be running
-    (f"{INBOX}/dovecot-uidlist.lock", ""),
+    (f"{INBOX}/composer.lock", ""),
     ("/mail/anna/mail/door.lock", "From anna\n\n3095:mailha"),       # an mbox folder
     ("/mail/anna/notes.lock", "3095:mailha and more"),
     ("/mail/postfix/deferred/A/a.lock", "3095:mailha"),     # a long queue would use up the time
@@ -55,6 +55,11 @@ def test_other_files_stay(machine, path, content):
     write(machine, path, content)
     assert locks.remove_stale(machine, ["/mail"], 1) == ([], True)
     assert os.path.exists(machine.root + path)
+
+
+def test_empty_lock_does_not_keep_a_maildir_closed_for_two_minutes(machine):
+    path = write(machine, f"{INBOX}/dovecot-uidlist.lock", "")
+    assert locks.remove_stale(machine, ["/mail"], 1) == ([path], True)
 
 
 def test_links_and_pipes_are_not_opened(machine):

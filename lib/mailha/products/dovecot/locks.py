@@ -31,6 +31,9 @@ _ANY_CONTENT = re.compile(rb"(\d{1,10}:[\w.-]+)?")
 _OWN_NAMES = ("dovecot", ".dovecot", "subscriptions.")
 """A container has its own host name, so the file's name must show that the lock is Dovecot's."""
 
+_MAILDIR_LOCK = "dovecot-uidlist.lock"
+"""Its owner writes to it at once. It stays empty only if the power failed at that moment."""
+
 _MAX_SIZE = 80
 
 _MESSAGE_DIRECTORIES = ("cur", "new")
@@ -97,6 +100,7 @@ def _is_lock(entry: os.DirEntry[str], of_any_host: bool) -> bool:
     """Return True if the entry is a lock file of the cluster's Dovecot. Raises OSError."""
     if not entry.name.endswith(_SUFFIXES) or not entry.is_file(follow_symlinks=False):
         return False
-    content = _ANY_CONTENT if of_any_host and entry.name.startswith(_OWN_NAMES) else _CONTENT
+    pattern = _ANY_CONTENT if of_any_host and entry.name.startswith(_OWN_NAMES) else _CONTENT
     with open(entry.path, "rb") as file:
-        return bool(content.fullmatch(file.read(_MAX_SIZE)))
+        content = file.read(_MAX_SIZE)
+    return bool(pattern.fullmatch(content)) or not content and entry.name == _MAILDIR_LOCK
