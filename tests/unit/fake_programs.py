@@ -268,6 +268,9 @@ class FakeCgroups:
     def populated(self, path: str) -> bool:
         return bool(self.processes(path))
 
+    def attribute(self, path: str, name: str) -> str:
+        return self._machine.files.content.get(f"/sys/fs/cgroup{path}/{name}", b"").decode()
+
     def cgroup_id(self, path: str) -> int:
         return 0
 

@@ -16,15 +16,12 @@ from mailha.check.cluster import Situation, is_on
 from mailha.cluster import constraints, mirrors, update_labels, witness
 from mailha.cluster.cib import Resource, all_resources
 from mailha.cluster.devices import has_watchdog
-from mailha.cluster.pacemaker import DEGRADED, Failure, Status
+from mailha.cluster.pacemaker import DEGRADED, HARD_EXIT_CODES, Failure, Status
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, Finding
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site import backup
-
-HARD_EXIT_CODES = ("2", "3", "4", "5")
-"""The exit codes after which Pacemaker no longer starts a resource on that node."""
 
 FATAL_EXIT_CODE = "6"
 """The exit code after which Pacemaker no longer starts a resource on any node."""

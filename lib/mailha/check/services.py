@@ -12,7 +12,7 @@ from mailha.check import maintenance, outages, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.cluster import update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
-from mailha.cluster.pacemaker import DEGRADED, Failure
+from mailha.cluster.pacemaker import DEGRADED, HARD_EXIT_CODES, Failure
 from mailha.common.errors import one_line
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
@@ -81,7 +81,7 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
                           "starts there", NO_TAKEOVER,
                           f"after fixing the cause: crm_resource --cleanup -r {name}")
     for failure in situation.status.failures:
-        if failure.code in outages.HARD_EXIT_CODES and failure.resource in services \
+        if failure.code in HARD_EXIT_CODES and failure.resource in services \
                 and (failure.resource, failure.node) not in situation.status.at_threshold \
                 and failure.node not in situation.status.places.get(failure.resource, ()):
             yield Finding(catalog.FAILED_TOO_OFTEN, WARNING,

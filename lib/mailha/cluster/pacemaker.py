@@ -103,6 +103,9 @@ def set_attribute(machine: Machine, name: str, value: str, timeout: float) -> No
 DEGRADED = ("190", "191")
 """The exit codes of a monitor for "running, degraded" and "promoted, degraded"."""
 
+HARD_EXIT_CODES = ("2", "3", "4", "5")
+"""The exit codes after which Pacemaker no longer starts a resource on that node."""
+
 _CHANGING = ("Starting", "Stopping", "Migrating", "Promoting", "Demoting")
 """The roles that crm_mon shows for a resource while an action is in progress."""
 
@@ -151,6 +154,7 @@ class Status:
     """
 
     def __init__(self, root: Element) -> None:
+        self._root = root
         self.online: list[str] = []
         self.standby: list[str] = []
         self.nodes: list[str] = []
@@ -213,6 +217,26 @@ class Status:
                        for event in reversed(list(root.iter("fence_event")))
                        if event.get("status") == "success"
                        and event.get("action") in ("off", "reboot")}
+
+    def is_last_chance(self, resource: str, node: str) -> bool:
+        """Return True if one more failure bars a resource here, and no other node can take it."""
+        is_near_threshold = False
+        for element in self._root.findall("node_history/node"):
+            for history in element.findall("resource_history"):
+                if (history.get("id"), element.get("name")) == (resource, node):
+                    threshold = _number(history, "migration-threshold")
+                    is_near_threshold = 0 < threshold <= _number(history, "fail-count") + 1
+        if not is_near_threshold:
+            return False
+        bars = list(self.at_threshold)
+        bars += [(ban.get("resource", ""), ban.get("node", "")) for ban in self._root.iter("ban")]
+        bars += [(failure.resource, failure.node) for failure in self.failures
+                 if failure.code in HARD_EXIT_CODES]
+        # The resource may need any other one on its node, except a fence device.
+        devices = {element.get("id") for element in self._root.iter("resource")
+                   if element.get("resource_agent", "").startswith("stonith:")}
+        barred = {place for name, place in bars if name not in devices}
+        return not set(self.online).intersection(self.watched) - {node, *self.standby, *barred}
 
 
 def _starting(root: Element) -> dict[str, float]:

@@ -76,6 +76,14 @@ class Cgroups:
         except OSError:
             return 0
 
+    def attribute(self, path: str, name: str) -> str:
+        """Return a file of the group, such as "cpu.pressure"; "" if it cannot be read."""
+        try:
+            base = self._base or self._find_base()
+            return self._read(f"{base}/{path.strip('/')}/{name}").decode("ascii").strip()
+        except errors.Failed:
+            return ""
+
     def _find_base(self) -> str:
         """Find where systemd's hierarchy is mounted, as systemd.io/CGROUP_DELEGATION describes."""
         for directory, marker, unified in (("", "cgroup.controllers", True),
