@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import contextmanager
 
 import calling
 from mailserver import dovecot
@@ -66,6 +67,31 @@ open("/tmp/idle", "w").close()
 time.sleep(600)
 """
 
+# Connects clients to a port as soon as it opens. On port 993 they log in, and so keep their place.
+CROWD = f"""
+import imaplib, socket, ssl, sys, threading, time
+port, count = map(int, sys.argv[1:])
+
+def stay():
+    while True:
+        try:
+            if port == 993:
+                client = imaplib.IMAP4_SSL("127.0.0.1",
+                                           ssl_context=ssl._create_unverified_context())
+                client.login("anna@{DOMAIN}", "{PASSWORD}")
+            else:
+                client = socket.create_connection(("127.0.0.1", port))
+                client.recv(1)
+            with open("/tmp/served", "a") as served:
+                served.write("x")
+            time.sleep(600)
+        except (OSError, imaplib.IMAP4.error):
+            time.sleep(0.02)
+
+for _ in range(count):
+    threading.Thread(target=stay).start()
+"""
+
 
 class Node:
     """The node alice of a lab."""
@@ -120,6 +146,26 @@ class Node:
     def configure(self, text):
         """Append to Dovecot's configuration."""
         self.sh(f"cat >>/etc/dovecot/local.conf <<'END'\n{text}\nEND")
+
+    @contextmanager
+    def running(self, script, *arguments):
+        """Run a Python script in the background."""
+        self.lab.execute("alice", ["systemd-run", "--collect", "--unit=background", "python3", "-c",
+                                   script, *map(str, arguments)], timeout=60)
+        try:
+            yield
+        finally:
+            self.sh("systemctl stop background; rm -f /tmp/served")
+
+    def await_served(self, count):
+        """Wait until this many clients of CROWD are being served."""
+        wait_for("the clients", lambda: len(self.sh("cat /tmp/served || :")) >= count)
+
+    def monitor_later(self, **options):
+        """Call the deep monitor as if each silence so far had lasted for 2000 s."""
+        self.python("import glob, time\nfor path in glob.glob('/run/mailha/silent/*/*'):\n"
+                    "    open(path, 'w').write(str(time.monotonic() - 2000))")
+        return self.call("monitor", level=10, **options)
 
     def reset(self):
         """Stop Dovecot, and restore its initial configuration."""

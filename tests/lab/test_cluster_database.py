@@ -25,13 +25,15 @@ def test_hanging_database_is_restarted_but_busy_one_is_not(cluster):
     cluster.run("systemd-run", "--unit=crowd", "sh", "-c", CROWD, node=node)
     cluster.wait_until("no connection is free", lambda: "Too many connections" in cluster.run(
         "sh", "-c", "mariadb -e 'SELECT 1' 2>&1 || :", node=node))
-    cluster.run(*MONITOR, node=node)
+    output = cluster.run("sh", "-c", '"$@" 2>&1; echo $?', "sh", *MONITOR, node=node)
+    assert "max_connections" in output and output.split()[-1] == "190"
     cluster.run("systemctl", "stop", "crowd", node=node)
     assert cluster.pids(node, "mariadbd") == [pid]
     assert cluster.fail_count("mysqld", node) == 0
 
     cluster.run("kill", "-STOP", pid, node=node)
-    cluster.await_failure("mysqld", "monitor", node=node, code=190, reason="has sent no banner")
+    cluster.wait_until("the monitor has noticed", lambda: cluster.run(
+        "sh", "-c", f"cat {UNRESPONSIVE_SINCE} 2>/dev/null || :", node=node))
     assert cluster.pids(node, "mariadbd") == [pid]
     # Simulate that five minutes have passed.
     cluster.run("sh", "-c", f"echo -300 >{UNRESPONSIVE_SINCE}", node=node)

@@ -7,7 +7,7 @@ import re
 
 import pytest
 from conftest import SUITE, keep
-from dovecot_node import IDLE, OPEN, Node
+from dovecot_node import CROWD, IDLE, OPEN, Node
 from mailserver.dovecot import DIRECTORY, DOMAIN, FOR_POSTFIX, USERS
 from waiting import wait_for
 
@@ -210,7 +210,7 @@ def test_postfix_starts_without_port_25_and_reports_bad_setting(node):
     def call(action, **options):
         return node.call(action, agent="postfix", queue_dir=f"{DIRECTORY}/queue", **options)
 
-    node.sh("systemctl stop postfix 'postfix@*'; cp -a /etc/postfix /root/postfix; "
+    node.sh("systemctl stop postfix 'postfix@*'; cp -a /etc/postfix /root; "
             "postconf -MX smtp/inet; postconf -M '2525/inet=2525 inet n - y - - smtpd'")
     try:
         started = call("start")
@@ -222,3 +222,124 @@ def test_postfix_starts_without_port_25_and_reports_bad_setting(node):
     finally:
         call("stop")
         node.sh("mailha guards off postfix; cp -a /root/postfix /etc; systemctl restart postfix")
+
+
+# Full, slow or hung
+
+POSTFIX = {"agent": "postfix", "queue_dir": f"{DIRECTORY}/queue"}
+HUNG_MILTER = "import socket, time; s = socket.create_server(('127.0.0.1', 8891)); time.sleep(600)"
+
+
+def assert_degraded(node, cause, **options):
+    """Assert that crm_mon would name the cause, and that no restart is being prepared."""
+    answer = node.call("monitor", level=10, **options)
+    assert answer.code == 190 and cause in answer.reason[:128], answer
+    assert node.sh("find /run/mailha -path '*/silent/*' -type f") == "", answer
+
+
+def test_too_many_clients_do_not_restart_dovecot(node):
+    node.configure("service imap-login {\n  process_limit = 3\n}")
+    with node.running(CROWD, 993, 3):
+        started = node.call("start")
+        assert started.code == 0, started
+        node.await_served(3)
+        assert_degraded(node, "imap-login has reached process_limit (3)")
+        # Without its record, a start reads the banners. This time the clients are certainly first.
+        node.sh("rm /run/mailha/active/dovecot_imapd")
+        started = node.call("start")
+        assert started.code == 0 and "process_limit (3)" in started.stderr, started
+        node.sh("sed -i 's/process_limit = 3/process_limit = 500/' /etc/dovecot/local.conf; "
+                "doveadm reload")
+        wait_for("the new limit", lambda: node.call("monitor", level=10).code == 0)
+
+
+@pytest.mark.release
+def test_limit_behind_the_login_is_named(node):
+    node.configure("service imap {\n  process_limit = 2\n}")
+    assert node.call("start").code == 0
+    with node.running(CROWD, 993, 4):
+        wait_for("the limit", lambda: "service imap has reached process_limit (2)"
+                 in node.call("monitor", level=10).reason)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("verdict", ["reject", "drop"])
+def test_ban_of_the_monitor_does_not_restart_dovecot(node, verdict):
+    node.sh("nft 'add table inet ban; add chain inet ban in { type filter hook input priority 0; };"
+            f" add rule inet ban in tcp dport 143 {verdict}'")
+    try:
+        assert node.call("start").code == 0
+        assert_degraded(node, "a firewall blocks the monitor")
+    finally:
+        node.sh("nft delete table inet ban")
+    assert node.call("monitor", level=10).code == 0
+
+
+# A traced process is as silent as a deadlocked one, and is not in state T.
+FREEZE = """
+import ctypes, subprocess, sys, time
+for pid in subprocess.check_output(["pgrep", "-x", sys.argv[1]]).split():
+    for request in (0x4206, 0x4207):        # PTRACE_SEIZE, PTRACE_INTERRUPT
+        assert ctypes.CDLL(None).ptrace(request, int(pid), None, None) == 0
+open("/tmp/served", "w").write("x")
+time.sleep(600)
+"""
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("program", ["dovecot", "auth", "config"])
+def test_hung_dovecot_is_recovered(node, program):
+    assert node.call("start").code == 0
+    with node.running(FREEZE, program):
+        node.await_served(1)
+        answers = [node.monitor_later(timeout=30), node.monitor_later(timeout=30)]
+    assert [answer.code for answer in answers] == [190, 1], answers
+
+
+@pytest.mark.release
+def test_stopped_auth_process_is_recovered_at_once(node):
+    assert node.call("start").code == 0
+    node.sh("pkill -STOP -x auth")
+    answer = node.call("monitor", level=10, timeout=30)
+    assert answer.code == 1 and "state T" in answer.reason, answer
+
+
+@pytest.fixture
+def postfix(node):
+    """Return the node with Postfix off."""
+    node.sh("systemctl stop postfix 'postfix@*'; cp -a /etc/postfix /root")
+    yield node
+    node.call("stop", **POSTFIX)
+    node.sh("mailha guards off postfix; cp -a /root/postfix /etc; systemctl restart postfix")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("settings, cause", [
+    ("-F smtp/inet/process_limit=2", "service smtp has reached maxproc (2, from master.cf)"),
+    ("smtpd_client_connection_count_limit=2 smtpd_client_event_limit_exceptions=", "421")])
+def test_too_many_clients_do_not_restart_postfix(postfix, settings, cause):
+    postfix.sh(f"postconf {settings}")
+    with postfix.running(CROWD, 25, 4):
+        started = postfix.call("start", **POSTFIX)
+        assert started.code == 0, started
+        postfix.await_served(2)
+        assert_degraded(postfix, cause, **POSTFIX)
+    wait_for("a free smtpd", lambda: postfix.call("monitor", level=10, **POSTFIX).code == 0)
+
+
+@pytest.mark.release
+def test_hung_milter_does_not_restart_postfix(postfix):
+    postfix.sh("postconf smtpd_milters=inet:localhost:8891")
+    with postfix.running(HUNG_MILTER):
+        started = postfix.call("start", **POSTFIX)
+        assert started.code == 0, started
+        assert_degraded(postfix, "waiting for the milter inet:localhost:8891", **POSTFIX)
+
+
+@pytest.mark.release
+def test_hung_postfix_is_recovered(postfix):
+    assert postfix.call("start", **POSTFIX).code == 0
+    with postfix.running(FREEZE, "master|smtpd|showq"):
+        postfix.await_served(1)
+        answers = [postfix.monitor_later(timeout=30, **POSTFIX) for _ in range(2)]
+    assert [answer.code for answer in answers] == [190, 1], answers

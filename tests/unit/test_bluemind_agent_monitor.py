@@ -8,6 +8,7 @@ from typing import Callable, Iterable, Iterator
 import pytest
 from bluemind_node import MUX, Node
 from fake_machine import Program, Script
+from hangs import monitor_until_hung
 
 from mailha.services import records
 
@@ -124,7 +125,7 @@ def test_briefly_unresponsive_core_is_waited_for(mailnode: Node) -> None:
 def test_unresponsive_core_fails(mailnode: Node) -> None:
     mailnode.started()
     mailnode.script("core", 8090).mode = "unresponsive"
-    answer = mailnode.monitor()
+    answer = monitor_until_hung(mailnode, 0)
     assert answer.code == 1 and "bm-core" in answer.reason
 
 
@@ -138,7 +139,7 @@ def test_resource_without_core_checks_core_state_before_banners(mailnode: Node) 
     mailnode.script("lmtpd", 2400).mode = "unresponsive"
     assert mailnode.monitor(10, services=web).code == 0
     mailnode.state = "RUNNING"
-    assert mailnode.monitor(10, services=web).code == 1
+    assert monitor_until_hung(mailnode, services=web).code == 1
 
 
 # Depth 10
@@ -150,14 +151,15 @@ def test_unresponsive_service_fails_only_the_deep_monitor(mailnode: Node) -> Non
                        ("postgresql", 5432)):
         mailnode.script(name, port).mode = "unresponsive"
         assert mailnode.monitor().code == 0
-        answer = mailnode.monitor(10)
+        answer = monitor_until_hung(mailnode)
         assert answer.code == 1 and name in answer.reason
         mailnode.script(name, port).mode = "answers"
+        assert mailnode.monitor(10).code == 0
 
 
-@pytest.mark.parametrize("name, port", [("postfix", 25), ("cyrus", 1143)])
-def test_flood_of_clients_restarts_nothing(mailnode: Node, name: str, port: int) -> None:
+def test_flood_of_clients_restarts_nothing(mailnode: Node) -> None:
     """Connections wait while all processes are busy. A restart would disconnect all clients."""
+    name, port = "cyrus", 1143
     program = mailnode.unit(name).program
     assert program is not None
     program.children += [Program(f"/opt/{name}-child") for _ in range(12)]
@@ -165,8 +167,7 @@ def test_flood_of_clients_restarts_nothing(mailnode: Node, name: str, port: int)
     mailnode.script(name, port).mode = "unresponsive"
     answer = mailnode.monitor(10)
     assert answer.code == 190 and "may be in use" in answer.reason
-    mailnode.script(name, port).mode = "refuses"
-    assert mailnode.monitor(10).code == 1
+    assert monitor_until_hung(mailnode).code == 190
 
 
 def test_recovering_database_is_not_restarted(mailnode: Node) -> None:

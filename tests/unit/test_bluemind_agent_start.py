@@ -220,7 +220,7 @@ def test_banners_decide_if_core_refuses_the_state_query(make_bluemind: Make) -> 
     ("postgresql", 5432, b"E\0\0\0\x1fSFATAL\0C57P03\0Mstarting up\0\0", "starting up"),
     ("postgresql", 5432, b"HTTP/1.1 400 Bad Request\r\n\r\n", "not the PostgreSQL protocol"),
     ("cyrus", 1143, b"* BYE not now\r\n", "* OK"), ("lmtpd", 2400, b"421 no\r\n", "220"),
-    ("postfix", 25, b"554 go away\r\n", "220"),
+    ("lmtpd", 2400, b"554 go away\r\n", "220"),
     ("webserver", 8080, b"HTTP/1.1 502 x\r\n\r\n", "502"),
     ("milter", 2500, b"\0\0\0\x01t", "milter"),
 ])

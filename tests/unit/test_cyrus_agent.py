@@ -13,6 +13,7 @@ import pytest
 from cyrus_instance import BIN, MASTER, VERSION, Node, prepare
 from fake_machine import Program, Script
 from fake_programs import KILL
+from hangs import monitor_until_hung
 
 from mailha.node.cgroups import default_path
 from mailha.node.packages import Version
@@ -104,7 +105,7 @@ def test_depth_10_reads_four_banners_at_the_instance_address(node: Node) -> None
 def test_wrong_banner_fails(node: Node, protocol: str) -> None:
     node.started()
     node.one.scripts[protocol].banner = b"* BYE Fatal error: cannot open mailboxes.db\r\n"
-    answer = node.monitor(level=10)
+    answer = monitor_until_hung(node)
     assert answer.code == 1 and node.one.address in answer.reason and "* BYE" in answer.reason
     assert node.monitor(node.two, level=10).code == 0
 
@@ -301,7 +302,7 @@ def test_late_banner_on_a_busy_node_is_not_a_failure(node: Node) -> None:
     """Cyrus opens the mailbox list before it sends a banner, so it waits for the disk."""
     node.started()
     node.one.scripts["imap"].delay = 20.0
-    assert node.monitor(level=10).code == 0
+    assert node.monitor(level=10).code == 190
 
 
 def test_port_names_are_read_from_usr_etc_on_opensuse(node: Node) -> None:
@@ -588,7 +589,7 @@ def test_service_at_maxchild_is_degraded(node: Node) -> None:
 def test_unresponsive_service_below_maxchild_fails(node: Node) -> None:
     node.started()
     node.one.scripts["imap"].mode = "unresponsive"
-    assert node.monitor(level=10).code == 1
+    assert monitor_until_hung(node).code == 1
 
 
 def test_processes_of_the_buddy_do_not_count_for_maxchild(node: Node) -> None:
@@ -596,7 +597,7 @@ def test_processes_of_the_buddy_do_not_count_for_maxchild(node: Node) -> None:
     node.one.scripts["imap"].mode = "unresponsive"
     for _ in range(9):
         node.machine.processes.run(node.two.child("imapd"), default_path(node.two.unit))
-    assert node.monitor(level=10).code == 1
+    assert monitor_until_hung(node).code == 1
 
 
 def test_service_without_maxchild_is_never_full() -> None:

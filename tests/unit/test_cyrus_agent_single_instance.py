@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 from cyrus_instance import Node, prepare
+from hangs import monitor_until_hung
 
 from mailha.products.cyrus.product import PRODUCT
 from mailha.products.product import ManagedResource
@@ -32,7 +33,7 @@ def test_runs_in_the_distributions_unit_with_a_guard(node):
 def test_hanging_cyrus_fails_though_its_unit_is_active(node):
     assert node.start().code == 0
     node.one.scripts["imap"].banner = b""
-    answer = node.monitor(level=10)
+    answer = monitor_until_hung(node)
     assert answer.code == 1 and ":143 accepts connections but sends no banner" in answer.reason
 
 

@@ -8,6 +8,7 @@ from typing import Any, Callable, List
 
 import pytest
 from fake_machine import Script
+from hangs import monitor_until_hung
 from kopano_machine import ADDRESS, NAMES, unit
 from kopano_node import DATABASE, LMTP, NO_SESSION, SOCKET, Node, soap
 
@@ -81,7 +82,7 @@ def test_depth_20_opens_a_store_and_logs_off(running: Node) -> None:
 
 def test_lmtp_421_with_working_database_fails(running: Node) -> None:
     running.script("dagent", LMTP).banner = NO_SESSION
-    answer = running.monitor(10)
+    answer = monitor_until_hung(running, 10)
     assert answer.code == 1
     assert "421 internal error: GetSession failed" in answer.reason
     assert "dagent at 192.0.2.100:2003" in answer.reason
@@ -91,7 +92,8 @@ def test_lmtp_421_with_working_database_fails(running: Node) -> None:
 
 def test_dagent_killed_during_deep_monitor_is_noticed_quickly(running: Node) -> None:
     """The next depth-0 monitor sees a dead unit at once, but used to wait 20 s for this one."""
-    running.script("dagent", LMTP).mode = "refuses"
+    running.script("server", HTTP).delay = 0.2
+    running.machine.clock.after(0.1, running.main("dagent").open.clear)
     answer = running.monitor(10)
     assert answer.code == 1 and "Connection refused" in answer.reason
     assert answer.seconds < 8.0
@@ -179,7 +181,7 @@ def test_unresponsive_lmtp_fails_only_with_working_database(
     if lost:
         running.lose_database()
     running.script("dagent", LMTP).mode = "unresponsive"
-    answer = running.monitor(10)
+    answer = monitor_until_hung(running, 10)
     assert answer.code == code and word in answer.reason
     assert lost or "sends no banner" in answer.reason
 
@@ -206,7 +208,7 @@ def test_database_that_rejects_all_clients_counts_as_down(
 def test_database_is_not_probed_if_the_configuration_is_invalid(running: Node) -> None:
     running.script("dagent", LMTP).banner = NO_SESSION
     running.write("server", "server_bind = 192.0.2.100\n")
-    answer = running.monitor(10)
+    answer = monitor_until_hung(running, 10)
     assert answer.code == 1 and "421" in answer.reason and not probed_database(running)
     assert "the database responds" not in answer.reason
 
@@ -220,7 +222,7 @@ def test_monitor_returns_in_time_if_everything_hangs(running: Node) -> None:
     answer = running.monitor(10)
     assert answer.code == 190
     running.database.program.listens[DATABASE].mode = "answers"
-    answer = running.monitor(10, timeout=20)
+    answer = monitor_until_hung(running, timeout=20)
     assert answer.code == 1 and "server" in answer.reason
 
 
@@ -230,19 +232,19 @@ def test_monitor_returns_in_time_if_everything_hangs(running: Node) -> None:
     ("gateway", IMAP, Script(banner=b"* BYE too many connections\r\n"),
      ["gateway at 192.0.2.100:143", "* BYE too many connections", "* OK"]),
     ("gateway", IMAP, Script(banner=b"+OK POP3 gateway ready\r\n"), ["+OK", "* OK"]),
-    ("gateway", POP3, Script(mode="closes"), ["gateway at 192.0.2.100:110"]),
-    ("gateway", POP3, Script(mode="resets"), ["192.0.2.100:110", "reset"]),
+    ("gateway", POP3, Script(mode="closes"), ["gateway", "192.0.2.100:110"]),
+    ("gateway", POP3, Script(mode="resets"), ["192.0.2.100:110", "disconnects"]),
     ("ical", CALDAV, Script(mode="unresponsive"), ["ical at 192.0.2.100:8080", "sends no banner"]),
     ("ical", CALDAV, Script(answers={b"OPTIONS": b"\x16\x03\x01\x02\x00 TLS\r\n"}), ["ical"]),
     ("server", HTTP, Script(mode="unresponsive"),
      ["server at 192.0.2.100:236", "sends no banner"])])
-def test_wrong_banner_fails_and_is_quoted(
+def test_wrong_banner_is_quoted_and_only_silence_fails(
         running: Node, name: str, endpoint: object, script: Script, words: List[str]) -> None:
     program = unit(running.machine, name).program
     assert program is not None
     program.listens[endpoint] = script  # type: ignore[index]
-    answer = running.monitor(10)
-    assert answer.code == 1
+    answer = monitor_until_hung(running, 10)
+    assert answer.code == (1 if script.mode == "unresponsive" else 190)
     for word in words:
         assert word in answer.reason
     assert probed_database(running) == (name == "server")
@@ -258,7 +260,7 @@ def test_optional_service_without_banner_degrades(running: Node) -> None:
 def test_required_service_outweighs_an_optional_one(running: Node) -> None:
     running.script("ical", CALDAV).mode = "unresponsive"
     running.script("gateway", IMAP).mode = "unresponsive"
-    answer = running.monitor(10, optional_services="ical")
+    answer = monitor_until_hung(running, 10, optional_services="ical")
     assert answer.code == 1 and "gateway" in answer.reason
 
 
@@ -272,7 +274,7 @@ def test_dead_optional_service_hides_no_other_fault(running: Node) -> None:
     running.machine.systemd.lose("kopano-ical.service")
     running.script("gateway", IMAP).mode = "unresponsive"
     assert running.monitor(optional_services="ical").code == 190
-    answer = running.monitor(10, optional_services="ical")
+    answer = monitor_until_hung(running, 10, optional_services="ical")
     assert answer.code == 1 and "gateway" in answer.reason
 
 
@@ -320,7 +322,7 @@ def test_server_that_hangs_only_at_its_socket(
     node.script("server", SOCKET).mode = "unresponsive"
     if away:
         node.database.program.listens[DATABASE].mode = "unresponsive"
-    answer = node.monitor(20)
+    answer = monitor_until_hung(node, 20)
     assert answer.code == code
     assert ("192.0.2.101:3306" if away else "does not reply to logon") in answer.reason
 

@@ -7,6 +7,7 @@ import itertools
 from typing import Collection
 
 import pytest
+from hangs import monitor_until_hung
 from kopano_node import DATABASE, LMTP, NO_SESSION, SOCKET, Node, soap
 
 PORT = f"{LMTP[1]:04X}"
@@ -42,14 +43,14 @@ def test_flushed_postfix_queue_does_not_restart_kopano(full: Node) -> None:
 
 def test_dagent_with_free_threads_is_not_busy(full: Node) -> None:
     full.write("dagent", f"lmtp_listen = {LMTP[0]}:2003\nlmtp_max_threads = 21\n")
-    assert "is hung; killing it" in full.monitor(10).log
+    assert "is hung; killing it" in monitor_until_hung(full).log
 
 
 def test_dagent_hangs_if_no_session_ends_for_ten_minutes(full: Node) -> None:
     before = full.main("server").pid
     assert full.monitor(10).code == 190
     full.machine.clock.sleep(620.0)
-    answer = full.monitor(10)
+    answer = monitor_until_hung(full)
     assert "dagent is hung; killing it" in answer.log and full.main("server").pid == before
 
 

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from fake_machine import FakeMachine, FakeUnit, Program, Script
+from hangs import set_cluster_status
 from kopano_node import mysql_banner, mysql_refusal
 
 from mailha.agent import run
@@ -35,6 +36,7 @@ class Node:
         self.server = Program("/usr/sbin/mariadbd", listens={SOCKET: self.script})
         self.unit = self.machine.systemd.add("mariadb.service", FakeUnit(program=self.server))
         self.parameters = {}
+        set_cluster_status(self.machine)
 
     def call(self, action, interval=0):
         """Return exit code and reason."""
@@ -130,9 +132,9 @@ def test_hanging_server_is_restarted_after_five_minutes(started, behaviour):
     started.machine.processes.table[pid].state = "T"
     code, reason = started.monitor()
     assert code == 190 and f"has sent no banner at {SOCKET}" in reason[:128]
-    assert started.watch(240) == [190]
+    assert started.watch(180) == [190]
     assert started.call("monitor")[0] == 0, "a probe of a running server"
-    assert started.watch(90) == [190, 1]
+    assert started.watch(150) == [190, 1]
     assert "it is hung and will be restarted" in started.monitor()[1]
     assert started.call("stop") == (0, "") and started.alive() == []
     assert started.call("start") == started.monitor() == (0, "")
@@ -158,9 +160,15 @@ def test_reply_resets_the_hang_timer(started):
 
 @pytest.mark.parametrize("answer", [
     error(1040, b"#08004Too many connections"), error(1129, b"Host 'localhost' is blocked")])
-def test_any_reply_counts_as_healthy(started, answer):
+def test_refusal_is_named_and_restarts_nothing(started, answer):
     started.script.banner = answer
-    assert started.watch(900) == [0]
+    assert started.watch(900) == [190]
+    assert "MariaDB refuses new clients" in started.monitor()[1]
+
+
+def test_slow_server_is_not_restarted(started):
+    started.script.delay = 12.0
+    assert started.watch(900) == [190]
 
 
 @pytest.mark.parametrize("mode", ["refuses", "closes", "resets"])

@@ -7,6 +7,7 @@ from typing import Callable, Dict
 
 import pytest
 from bluemind_node import Node as BlueMind
+from hangs import monitor_until_hung
 from kopano_machine import ADDRESS, NAMES
 from kopano_node import LMTP, Node
 
@@ -80,12 +81,13 @@ def test_service_that_hangs_is_killed_alone_and_only_once(node: Node, level: int
         else:
             node.main("gateway").state = "T"
 
+    monitor = (lambda: monitor_until_hung(node)) if level else node.monitor
     hang()
-    answer = node.monitor(level)
+    answer = monitor()
     assert answer.code == 0 and "gateway is hung; killing it" in answer.log
     assert {service for service, pid in pids(node).items() if pid != before[service]} == {"gateway"}
     hang()
-    assert node.monitor(level).code == 1
+    assert monitor().code == 1
     node.machine.clock.sleep(600.0)
     assert node.monitor(level).code == 0
 
@@ -94,13 +96,13 @@ def test_no_service_is_killed_for_an_unresponsive_server(node: Node) -> None:
     before = pids(node.started())
     for name in ("server", "dagent"):
         node.main(name).born += 1e6
-    assert node.monitor(10).code == 1 and pids(node) == before
+    assert monitor_until_hung(node).code == 1 and pids(node) == before
 
 
 def test_wrong_banner_does_not_kill_a_single_service(node: Node) -> None:
     before = pids(node.started())
     node.script("dagent", LMTP).banner = b"500 what\r\n"
-    assert node.monitor(10).code == 1 and pids(node) == before
+    assert monitor_until_hung(node).code == 190 and pids(node) == before
 
 
 def test_bluemind_services_restart_alone_except_core_and_database(mailnode: BlueMind) -> None:

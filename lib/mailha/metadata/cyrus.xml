@@ -47,6 +47,9 @@ only reports "degraded", because a restart would disconnect all users. If imapd.
 the start action and the depth 10 monitor start that daemon. If that fails, no user can log in, and
 the resource is "degraded".
 
+A Cyrus that is slow, refuses the monitor, or is blocked by a firewall is "degraded" too. Silence
+without such a cause fails after five minutes.
+
 After each start, a separate unit repairs any mailboxes damaged by a power cut ("Mailbox has an
 invalid format"), while Cyrus serves all other mailboxes. The depth 10 monitor reports "degraded"
 while a mailbox is damaged, or if that unit has failed. With manager=direct, run

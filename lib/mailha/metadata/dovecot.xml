@@ -40,6 +40,9 @@ also reads the IMAP, POP3, LMTP and sieve banners, and looks up users. It does n
 listeners that use TLS or haproxy = yes. An unresponsive user database is only reported as
 "degraded", because Dovecot reconnects automatically.
 
+A Dovecot that has reached a process_limit or client_limit, is slow, or is blocked by a firewall is
+"degraded" too, and is not restarted. Silence without such a cause fails after five minutes.
+
 The stop action terminates every Dovecot process, including those whose master has died, and
 verifies that no process is still using the disk.
 

@@ -38,7 +38,8 @@ database cannot be reached, Kopano is "degraded" and does not fail over. It work
 database is back. If a server thread still cannot use the database a minute later, Kopano is
 restarted.
 
-If a service dies or hangs, systemd restarts only that service, within seconds. All other sessions
+A service that is full, slow or blocked by a firewall is "degraded". If a service dies, or is silent
+for five minutes without such a cause, systemd restarts only that service. All other sessions
 continue. Pacemaker restarts the whole resource if the server dies, because all other services need
 it, or if another service has died five times within ten minutes.
 

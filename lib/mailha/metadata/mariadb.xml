@@ -30,9 +30,10 @@ longer than the timeout, start succeeds, and monitor reports "degraded" (190) un
 ready. If the server cannot start because its disk is full, start retries as soon as there is free
 space, within the timeout.
 
-monitor reads the banner on the local socket. Any reply counts, even "Too many connections". An
-unresponsive server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts
-it. A server that is starting, or does not listen on that socket, is "degraded" and is left alone.
+monitor reads the banner on the local socket. A refusal, such as "Too many connections", is
+"degraded" (190), and causes no restart. An unresponsive server is "degraded", and fails after five
+minutes, or after 30 minutes under overload, so that Pacemaker restarts it.
+A server that is starting, or does not listen on that socket, is "degraded" and is left alone.
 monitor logs in as root. If root needs a password, MariaDB logs "Access denied" each time;
 unix_socket authentication prevents that.
 

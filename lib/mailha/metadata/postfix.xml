@@ -44,6 +44,9 @@ on 25. No banner is expected where the configuration rules it out: with the PROX
 wrapper mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
 None is expected either if the port offers logins through Dovecot, and Postfix starts without it.
 
+A Postfix that has reached maxproc, replies 421, is blocked by a firewall, or waits for a milter or
+the resolver is "degraded" (190). It is restarted only if showq is silent too, for five minutes.
+
 stop stops Postfix, verifies that none of its processes is still running, and unmounts queue_dir.
 Any other file system at the queue directory stays mounted.
 

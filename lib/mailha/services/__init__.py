@@ -14,6 +14,7 @@ stop                 the stop action; Stop._kill_time() decides when a service i
 monitor              the monitor action, including the probe
 health               the state of a service, based on its unit, processes and sockets
 banners              the banner check for each protocol, and its timeouts
+responses, causes    what a monitor does about a bad banner, and causes that no restart removes
 silence              when a service that does not respond counts as hung
 http_request         an HTTP request to a local service
 restarts             services that systemd restarts individually

@@ -17,7 +17,7 @@ from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import ANY_ADDRESS, ClientSocket, ConnectionFailed, canonical, listens
-from mailha.services.service import Group, Listening, Service
+from mailha.services.service import Listening, Service
 
 # For each protocol: the request to send first, and the prefix of a working service's reply.
 _DIALOGUES = {
@@ -56,6 +56,9 @@ _OFFER = (6).to_bytes(4, "big") + (0x1ff).to_bytes(4, "big") + (0x1fffff).to_byt
 # The maximum size of a reply from PostgreSQL or a milter, in bytes.
 _MAX_REPLY_SIZE = 1 << 16
 
+# Seconds for the banners of one service. A service that takes longer is slow.
+TIMEOUT = 10.0
+
 # A function that returns the remaining time in seconds.
 TimeLeft = Callable[[], float]
 
@@ -64,12 +67,22 @@ class BadBanner(errors.Failed):
     """A service did not send a valid banner.
 
     cause: one of the ConnectionFailed causes ("timeout", "refused"...), "answer" for a wrong reply,
-        or "starting" if the service reports that it is not ready yet (PostgreSQL during recovery).
+        "slow" for a late one, or "starting" if the service reports that it is not ready yet
+        (PostgreSQL during recovery).
+    is_connected: False if the connection itself has failed.
     """
 
-    def __init__(self, reason: str, cause: str = "answer") -> None:
+    def __init__(self, reason: str, address: Listening, cause: str = "answer", *,
+                 is_connected: bool = True) -> None:
         super().__init__(reason)
+        self.address = address
         self.cause = cause
+        self.is_connected = is_connected
+
+    @property
+    def is_down(self) -> bool:
+        """True if nothing seems to be listening."""
+        return self.cause in ("refused", "missing")
 
 
 def has_banner(service: Service) -> bool:
@@ -87,7 +100,7 @@ def check(machine: Machine, service: Service, timeout: float,
     timeout: the total time for all addresses, in seconds.
     skipped_protocols: the protocols whose banners are not checked.
     """
-    deadline = machine.clock.monotonic() + timeout
+    begin = machine.clock.monotonic()
     checked = set()
     for listening in (*service.listens, *service.extra_banners):
         # A service that listens on both *:236 and 127.0.0.1:236 is checked only once.
@@ -97,7 +110,11 @@ def check(machine: Machine, service: Service, timeout: float,
                 and key not in checked:
             checked.add(key)
             _check_address(machine, service, listening, host,
-                           max(0.1, deadline - machine.clock.monotonic()))
+                           max(0.1, begin + timeout - machine.clock.monotonic()))
+            seconds = machine.clock.monotonic() - begin
+            if timeout > TIMEOUT and seconds > TIMEOUT:
+                raise BadBanner(f"{service.name} takes {seconds:.0f} s to send its banners",
+                                listening, "slow")
 
 
 def reachable_address(machine: Machine, host: str, port: int) -> str:
@@ -126,39 +143,43 @@ def _check_address(machine: Machine, service: Service, listening: Listening, hos
     def time_left() -> float:
         return max(0.1, deadline - machine.clock.monotonic())
 
+    is_connected = False
     try:
         endpoint: tuple[str, int] | str = (host, listening.port) if listening.port else host
         with machine.sockets.connect(endpoint, timeout) as connection:
+            is_connected = True
             if listening.protocol in ("postgresql", "milter"):
                 problem = probe_postgresql(connection, time_left) \
                     if listening.protocol == "postgresql" else probe_milter(connection, time_left)
                 if problem:
-                    raise BadBanner(f"{name} {problem}",
+                    raise BadBanner(f"{name} {problem}", listening,
                                     "starting" if problem.startswith("reports") else "answer")
             elif listening.protocol != "connect":
-                _check_first_line(connection, listening.protocol, name, time_left)
+                _check_first_line(connection, listening, name, time_left)
     except ConnectionFailed as error:
-        if error.cause == "timeout":
+        if error.cause == "timeout" and is_connected:
             raise BadBanner(f"{name} accepts connections but sends no banner within "
-                            f"{timeout:.3g} s", error.cause) from None
-        raise BadBanner(f"{name} does not respond: {error.reason}", error.cause) from None
+                            f"{timeout:.3g} s", listening, error.cause) from None
+        raise BadBanner(f"{name} does not respond: {error.reason}", listening, error.cause,
+                        is_connected=is_connected) from None
 
 
-def _check_first_line(connection: ClientSocket, protocol: str, name: str,
+def _check_first_line(connection: ClientSocket, listening: Listening, name: str,
                       time_left: TimeLeft) -> None:
     """Raise BadBanner unless the first line of the reply is valid. Raises ConnectionFailed."""
+    protocol = listening.protocol
     request, expected = _DIALOGUES[protocol]
     if request:
         connection.send(request, time_left())
     line = connection.receive_line(time_left())
     reply = _printable(line)
     if not line.startswith(expected):
-        raise BadBanner(f"{name} replies '{reply}', expected '{expected.decode()}'")
+        raise BadBanner(f"{name} replies '{reply}', expected '{expected.decode()}'", listening)
     first_bad_status = _FIRST_BAD_STATUS.get(protocol)
     status = line.split(b" ")[1:2]
     if first_bad_status is not None and not (status and status[0].isdigit()
                                              and int(status[0]) < first_bad_status):
-        raise BadBanner(f"{name} replies '{reply}', so it is not available")
+        raise BadBanner(f"{name} replies '{reply}', so it is not available", listening)
     if protocol in _QUIT_COMMANDS:
         _quit(connection, _QUIT_COMMANDS[protocol], time_left)
 
@@ -262,17 +283,19 @@ BadBanners = list[tuple[Service, BadBanner]]
 
 
 def check_all(call: Call, machine: Machine, services: list[Service],
-              skipped_protocols: tuple[str, ...] = ()) -> BadBanners:
+              skipped_protocols: tuple[str, ...] = (), *, is_patient: bool = False) -> BadBanners:
     """Check the banners of the services. Return those that fail, each with its error.
 
     skipped_protocols: the protocols whose banners are not checked.
+    is_patient: wait longer than TIMEOUT, to distinguish a slow service from a silent one.
     """
     checkable = [service for service in services if has_banner(service)]
     failures = []
     for number, service in enumerate(checkable):
         # The services share half of the remaining time; the other half is for retries. The minimum
         # share is small, so that a dozen unresponsive services cannot make the monitor time out.
-        share = max(0.1, min(10.0, call.time_left() / 2 / (len(checkable) - number)))
+        share = call.time_left() / (len(checkable) - number)
+        share = max(0.1, share * 2 / 3 if is_patient else min(TIMEOUT, share / 2))
         try:
             check(machine, service, share, skipped_protocols)
         except BadBanner as error:
@@ -285,26 +308,17 @@ def retry(call: Call, machine: Machine, failures: BadBanners,
           ) -> BadBanners:
     """Retry the failed banner checks for a while. Return those that still fail."""
     begin, limit = machine.clock.monotonic(), call.time_left() / 2
+    slow: BadBanners = []
     while failures and machine.clock.monotonic() < begin + min(limit, _retry_timeout(failures)):
         machine.clock.sleep(RETRY_PAUSE)
-        failures = check_all(call, machine, [service for service, _ in failures], skipped_protocols)
-    return failures
+        failures = check_all(call, machine, [service for service, _ in failures], skipped_protocols,
+                             is_patient=True)
+        slow += [(service, error) for service, error in failures if error.cause == "slow"]
+        failures = [failure for failure in failures if failure not in slow]
+    return failures + slow
 
 
 def _retry_timeout(failures: BadBanners) -> float:
     """Return how long to keep retrying, in seconds."""
-    none_listening = all(error.cause in ("refused", "missing") for _, error in failures)
+    none_listening = all(error.is_down for _, error in failures)
     return RETRY_TIMEOUT_IF_DOWN if none_listening else RETRY_TIMEOUT
-
-
-def raise_if_bad(group: Group, failures: BadBanners, explain: Callable[[str], str] = str) -> None:
-    """Raise errors.Failed if a required service failed, errors.Degraded if only optional ones did.
-
-    explain: a function that can add details to the errors.Failed message.
-    """
-    if not failures:
-        return
-    text = "; ".join(error.reason for _, error in failures)
-    if not any(group.required(service) for service, _ in failures):
-        raise errors.Degraded(f"optional services do not respond: {text}")
-    raise errors.Failed(explain(text))

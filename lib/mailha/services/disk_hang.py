@@ -23,7 +23,7 @@ from mailha.node.disks import read_sys_file
 from mailha.node.machine import Machine
 from mailha.node.paths import DiskTimedOut
 from mailha.node.processes import Process
-from mailha.services import data, grace_period
+from mailha.services import data, grace_period, silence
 from mailha.services.health import Health
 
 DISK_TIMEOUT = 120.0
@@ -94,6 +94,7 @@ def check(call: Call, machine: Machine, directories: list[str]) -> errors.Degrad
     try:
         full = data.find_full(machine, directories, timeout)
     except DiskTimedOut:
+        silence.forget(call, machine)       # the disk explains why a service was silent
         raise timeout_error(call, machine, errors.join_names(directories), timeout) from None
     except ChildFailed as error:
         if error.errno == errno.EIO:

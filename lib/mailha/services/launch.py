@@ -23,6 +23,9 @@ from mailha.services.service import Group, Service
 # Timeout for one banner check, in seconds. It is short and the check is repeated, so that the start
 # soon notices if another service dies in the meantime.
 BANNER_TIMEOUT = 2.0
+# For a service that is slow under load, the timeout grows to this fraction of the time waited, up
+# to MAX_BANNER_TIMEOUT seconds.
+SHARE_OF_BANNER, MAX_BANNER_TIMEOUT = 0.25, 25.0
 # Seconds after which the log reports which services are not ready yet.
 LOG_AFTER = 10.0
 # Seconds for which a pid file may be empty during a start. Services write it immediately.
@@ -244,10 +247,12 @@ class Launcher:
     def _check_banner(self, state: Health) -> None:
         """Mark a running, listening service as ready if it passes the banner check."""
         service = state.service
-        left = max(0.1, self._deadline - self._machine.clock.monotonic())
+        now = self._machine.clock.monotonic()
+        left = max(0.1, self._deadline - now)
+        patience = max(BANNER_TIMEOUT, (now - self._begin) * SHARE_OF_BANNER)
         try:
             if banners.has_banner(service):
-                self._check_ready(service, min(BANNER_TIMEOUT, left))
+                self._check_ready(service, min(patience, MAX_BANNER_TIMEOUT, left))
             elif max((self._machine.processes.age(process) for process in state.processes),
                      default=0.0) < service.min_uptime:
                 self._last_reason[service.name] = (

@@ -8,9 +8,11 @@ from typing import Mapping
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import banners, restarts
+from mailha.services import banners, causes
+from mailha.services.banners import BadBanner
 from mailha.services.health import Health
 from mailha.services.release import VersionCheck
+from mailha.services.responses import Responses
 from mailha.services.service import Group, Service
 
 
@@ -88,7 +90,24 @@ class MailServer:
 
     def check_ready(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed if the service is not ready yet."""
-        banners.check(self.machine, service, timeout)
+        self.require_banners(service, timeout)
+
+    def require_banners(self, service: Service, timeout: float,
+                        skipped_protocols: tuple[str, ...] = ()) -> None:
+        """Raise BadBanner unless the service sends its banners, or is known to work without them.
+
+        After a failover all clients connect at once, and can fill the server before the agent does.
+        """
+        try:
+            banners.check(self.machine, service, timeout, skipped_protocols)
+        except BadBanner as error:
+            try:
+                cause = self.find_cause(service, error)
+            except errors.MailhaError:
+                raise error from None
+            if not isinstance(cause, causes.Obstacle):
+                raise
+            self.call.log.warning(str(cause))
 
     def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last log line of a dead service or "", or raise a more specific error.
@@ -118,11 +137,21 @@ class MailServer:
 
         Raises errors.Degraded or errors.Failed.
         """
-        call, machine = self.call, self.machine
-        bad = banners.check_all(call, machine,
-                                [state.service for state in states if state.is_ready])
-        bad = banners.retry(call, machine, bad)
-        banners.raise_if_bad(group, restarts.kill_and_retry(call, machine, group, bad))
+        responses = Responses(self.call, self.machine, group, self.find_cause)
+        responses.read([state.service for state in states if state.is_ready])
+        responses.investigate()
+        responses.conclude()
+
+    def find_cause(self, service: Service, error: BadBanner) -> errors.Degraded | None:
+        """Return a cause of a bad banner that no restart removes, or None. A start asks this too.
+
+        Raises errors.MailhaError if the server does not answer, which has the same effect as None.
+        """
+        return causes.find(self.machine, service, error)
+
+    def question_timeout(self) -> float:
+        """Return the seconds for one of the questions that find_cause() asks."""
+        return max(1.0, min(5.0, self.call.time_left() / 4))
 
     def tolerate_outage(self, group: Group, states: list[Health]) -> errors.Degraded | None:
         """Return a reason to treat missing services as degraded instead of failed, or None."""

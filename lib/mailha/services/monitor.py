@@ -16,7 +16,7 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.node.sockets import is_local
-from mailha.services import data, disk_hang, health, records, restarts, updating
+from mailha.services import data, disk_hang, health, records, restarts, silence, updating
 from mailha.services.health import DOWN, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
@@ -34,7 +34,9 @@ def monitor(server: MailServer) -> None:
 
     Raises the same errors as check_services(), or, during a probe, the same errors as probe().
     """
-    updating.monitor_unless_updating(server.call, server.machine, lambda: _monitor(server))
+    call, machine = server.call, server.machine
+    silence.limit_monitor(call, machine, lambda: updating.monitor_unless_updating(
+        call, machine, lambda: _monitor(server)))
 
 
 def _monitor(server: MailServer) -> None:

@@ -14,7 +14,7 @@ from typing import Iterable
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import banners, health
+from mailha.services import banners, health, silence
 from mailha.services.banners import BadBanners
 from mailha.services.grace_period import FaultTimer
 from mailha.services.health import DOWN, STARTING, STOPPING, Health
@@ -108,7 +108,7 @@ def kill_and_retry(call: Call, machine: Machine, group: Group, failures: BadBann
                          [(service, error.reason) for service, error in failures]):
         return failures
     failures = banners.retry(call, machine, failures, skipped_protocols)
-    if failures and all(error.cause in ("refused", "missing") for _, error in failures):
+    if failures and all(error.is_down for _, error in failures):
         raise errors.Degraded(f"{', '.join(service.name for service, _ in failures)} did not "
                               "respond, was killed, and is restarting")
     return failures
@@ -139,4 +139,5 @@ def _kill(call: Call, machine: Machine, group: Group, hung: list[tuple[Service, 
         call.log.warning(f"{service.name} is hung; killing it, so that systemd restarts only this "
                          f"service: {reason}")
         machine.systemd.kill(service.unit, timeout=timeout)
+        silence.timer(call, machine, service.name).reset()
     return True

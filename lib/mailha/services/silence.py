@@ -47,10 +47,12 @@ def timer(call: Call, machine: Machine, name: str) -> FaultTimer:
 
 
 def forget(call: Call, machine: Machine) -> None:
-    """Reset all timers of the resource."""
-    for name in machine.files.names(resource_path(DIRECTORY, call.resource)):
-        if not name.startswith("."):
+    """Reset all timers of the resource. A failure is only logged, because a stop calls this."""
+    try:
+        for name in machine.files.names(resource_path(DIRECTORY, call.resource)):
             timer(call, machine, name).reset()
+    except errors.MailhaError as error:
+        call.log.warning(str(error))
 
 
 def judge(

@@ -25,7 +25,7 @@ from mailha.common import errors
 from mailha.node.files import FileLock, pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
-from mailha.services import disk_hang, health, records
+from mailha.services import disk_hang, health, records, silence
 from mailha.services.health import DOWN, STARTING, STOPPING, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
@@ -82,6 +82,7 @@ def stop(server: MailServer) -> None:
             group = _stop_group(server)
         try:
             disk_hang.unresponsive_timer(call, machine).reset()
+            silence.forget(call, machine)
             server.clean_up(group)
         except Exception as error:
             # No process is left, so this stop must not fail, not even on a MemoryError.

@@ -23,7 +23,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import Unit
-from mailha.services import contents, health, records, updating
+from mailha.services import contents, health, records, silence, updating
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
 from mailha.services.grace_period import FaultTimer
 from mailha.services.service import SYSTEMD, Group, Service
@@ -146,6 +146,7 @@ def stop(call: Call, machine: Machine) -> None:
     _stop_units(call, machine, runtime, kill_after=5.0)
     for name in patterns:
         _downtime(call, machine, name).reset()
+    silence.forget(call, machine)
     if call.resource.endswith(SERVICES):
         _close_ports(call, machine, [])
 
@@ -213,7 +214,8 @@ def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]
 
 def monitor(call: Call, machine: Machine) -> None:
     """Restart only the dead services. Raises errors.Degraded while one stays down."""
-    updating.monitor_unless_updating(call, machine, lambda: _monitor(call, machine))
+    silence.limit_monitor(call, machine, lambda: updating.monitor_unless_updating(
+        call, machine, lambda: _monitor(call, machine)))
 
 
 def _monitor(call: Call, machine: Machine) -> None:

@@ -99,7 +99,8 @@ monitor checks units, processes, listening sockets and the state of bm-core (dep
 banner of every service and the health of the index (depth 10). It reports "degraded" for an
 administrative state, a full disk, an incomplete index, and optional services that are down.
 
-If a service dies or hangs, systemd restarts only that service, within seconds. Pacemaker restarts
+A service that is full, slow or blocked by a firewall is "degraded". If a service dies, or is silent
+for five minutes without such a cause, systemd restarts only that service. Pacemaker restarts
 the whole resource if bm-core or a database dies, or if another service has died five times within
 ten minutes.
 

@@ -13,7 +13,8 @@ from mailha.products.bluemind import group as bluemind_group
 from mailha.products.bluemind import monitor, profile, state, units
 from mailha.products.bluemind.validation import BlueMindValidation
 from mailha.products.cyrus import damaged_mailboxes
-from mailha.services import banners, managers, synchronous, updating
+from mailha.products.postfix import busy
+from mailha.services import managers, synchronous, updating
 from mailha.services.banners import BadBanner
 from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
@@ -133,7 +134,7 @@ class BlueMind(MailServer):
         elif self._core_state in state.ADMINISTRATIVE:
             skipped_protocols = monitor.REFUSED_UNLESS_RUNNING
         try:
-            banners.check(machine, service, timeout, skipped_protocols)
+            self.require_banners(service, timeout, skipped_protocols)
         except BadBanner:
             if service.name == profile.CORE or skipped_protocols:
                 raise
@@ -146,7 +147,7 @@ class BlueMind(MailServer):
             if current not in state.ADMINISTRATIVE:
                 raise
             self._core_state = current
-            banners.check(machine, service, timeout, monitor.REFUSED_UNLESS_RUNNING)
+            self.require_banners(service, timeout, monitor.REFUSED_UNLESS_RUNNING)
         state.require_saslauthd(machine, service)
 
     def _refuse_to_initialise(self) -> None:
@@ -211,8 +212,15 @@ class BlueMind(MailServer):
 
     def check_responses(self, group: Group, states: list[Health]) -> None:
         """Check the banners, the index and the mailboxes, and record the running version."""
-        monitor.deep_check(self.call, self.machine, group, states)
+        monitor.deep_check(self.call, self.machine, group, states, self.find_cause)
         damaged_mailboxes.require_undamaged(self.machine, group, disk_timeout(self.call))
+
+    def find_cause(self, service: Service, error: BadBanner) -> errors.Degraded | None:
+        """Return a common cause, or one that is specific to Postfix or Cyrus."""
+        if service.name == "postfix":
+            return busy.find_cause(self.machine, service, error, self.question_timeout())
+        return super().find_cause(service, error) \
+            or monitor.find_full_cyrus(self.machine, service, error)
 
     def tolerate_outage(self, group: Group, states: list[Health]) -> errors.Degraded | None:
         """Return an error that describes a running package update, or None if there is none.

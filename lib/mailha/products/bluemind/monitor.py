@@ -10,20 +10,20 @@ from __future__ import annotations
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
+from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
 from mailha.products.bluemind import configuration, group, state
 from mailha.products.bluemind.profile import CORE, SOFTWARE
-from mailha.services import banners, release, restarts
-from mailha.services.banners import BadBanners
+from mailha.services import causes, release, restarts, silence
+from mailha.services.banners import BadBanner, BadBanners
+from mailha.services.causes import CauseFinder
 from mailha.services.health import Health
+from mailha.services.responses import Responses
 from mailha.services.service import Group, Service
 
 REFUSED_UNLESS_RUNNING = ("imap", "pop3", "lmtp", "sieve", "ping", "http")
 """Protocols that BlueMind refuses or ignores in every state except RUNNING."""
-# Services that keep new connections waiting when they reach their process limit. They then count
-# as busy rather than hung, so that a flood of spam does not restart everything.
-LIMITED_SERVICES = ("postfix", "cyrus")
-# With this many processes, such a service is assumed to have reached its limit.
+# With this many processes, a Cyrus that sends no banner is assumed to have reached maxchild.
 BUSY_PROCESS_COUNT = 10
 # The timeout for querying the state of bm-core: in seconds, and as a fraction of the remaining
 # time. A JVM may not respond for a few seconds during garbage collection.
@@ -43,14 +43,7 @@ def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.De
                 None)
     if core is None:
         return None
-    try:
-        core_state = state.query(machine, min(STATE_TIMEOUT, call.time_left() * STATE_SHARE))
-    except state.CoreUnresponsive:
-        # Try once more. If bm-core has exited since its processes were listed, this fails too.
-        if call.time_left() < 2.0:
-            raise
-        machine.clock.sleep(1.0)
-        core_state = state.query(machine, min(STATE_TIMEOUT, call.time_left() * STATE_SHARE))
+    core_state = _require_state(call, machine, core.service)
     if core_state == state.RUNNING:
         return None
     if not core_state:
@@ -68,6 +61,26 @@ def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.De
                         remedy="see /var/log/bm/core.log")
 
 
+def _require_state(call: Call, machine: Machine, core: Service) -> str:
+    """Return the state of bm-core. Raises errors.Degraded or errors.Failed if it reports none."""
+    timer = silence.timer(call, machine, "state")
+    for pause in (0.0, 1.0):
+        machine.clock.sleep(min(pause, call.time_left() / 2))
+        try:
+            core_state = state.query(machine, min(STATE_TIMEOUT, call.time_left() * STATE_SHARE))
+        except state.CoreUnresponsive as error:
+            failure = error
+        else:
+            timer.reset()
+            return core_state
+    if ban := causes.find_ban(machine, core.name, core.listens[0]):
+        timer.reset()
+        raise ban
+    if failure.is_down:
+        raise failure
+    raise silence.judge(call, machine, failure.reason, timer.seconds(), default_path(core.unit))
+
+
 def administrative_state_error(core_state: str) -> errors.Degraded:
     """Return the error for an administrative state."""
     return errors.Degraded(
@@ -75,7 +88,8 @@ def administrative_state_error(core_state: str) -> errors.Degraded:
         remedy="finish the operation in BlueMind's administration; the cluster does not intervene")
 
 
-def deep_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
+def deep_check(call: Call, machine: Machine, group: Group, states: list[Health],
+               find_cause: CauseFinder) -> None:
     """Check that every running service responds correctly, and record the running version.
 
     Raises errors.Degraded if only optional services do not respond or the index is incomplete, or
@@ -85,8 +99,10 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health])
     core_state = _current_state(machine, call)
     skipped_protocols = REFUSED_UNLESS_RUNNING if core_state not in ("", state.RUNNING) else ()
     services = [status.service for status in states if status.is_ready]
-    failures = banners.check_all(call, machine, services, skipped_protocols)
-    failures = banners.retry(call, machine, failures, skipped_protocols)
+    responses = Responses(call, machine, group, find_cause, skipped_protocols)
+    responses.read(services)
+    responses.investigate()
+    failures = responses.failures
     # Record the version before raising any error. After a failed update the other node takes over,
     # and its software may be older.
     record_version(call, machine, states)
@@ -94,9 +110,8 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health])
                                                                                     state.RUNNING):
         # The administrator has changed the state since the first request.
         return
-    _raise_if_busy(failures, {status.service.name: len(status.processes) for status in states})
-    banners.raise_if_bad(group,
-                         restarts.kill_and_retry(call, machine, group, failures, skipped_protocols))
+    _raise_if_recovering(failures)
+    responses.conclude()
     for service in services:
         _wait_for_login_socket(call, machine, service)
     problem = state.find_index_problem(machine, services, max(1.0, call.time_left() / 4))
@@ -116,25 +131,25 @@ def _wait_for_login_socket(call: Call, machine: Machine, service: Service) -> No
         machine.clock.sleep(restarts.PAUSE)
 
 
-def _raise_if_busy(failures: BadBanners, process_counts: dict[str, int]) -> None:
-    """Raise errors.Degraded if the only fault is one that a restart would make worse.
-
-    process_counts: the number of processes of each service.
-    """
+def _raise_if_recovering(failures: BadBanners) -> None:
+    """Raise errors.Degraded if PostgreSQL is recovering its data."""
     reasons = [error.reason for service, error in failures]
     if any(error.cause == "starting" for _, error in failures):
         # Services that need the database do not respond during its recovery, and a restart would
         # make the recovery start over.
         raise errors.Degraded(f"{'; '.join(reasons)}; this ends by itself when PostgreSQL has "
                               "recovered")
-    if failures and all(service.name in LIMITED_SERVICES and error.cause == "timeout"
-                        and process_counts.get(service.name, 0) >= BUSY_PROCESS_COUNT
-                        for service, error in failures):
-        raise errors.Degraded(
-            f"{'; '.join(reasons)}: all of its processes may be in use ("
-            + ", ".join(f"{process_counts[service.name]} of {service.name}"
-                        for service, _ in failures)
-            + ")", remedy="check which clients use them; raise default_process_limit or maxchild")
+
+
+def find_full_cyrus(machine: Machine, service: Service, error: BadBanner) -> errors.Degraded | None:
+    """Return a finding if the service is Cyrus, and seems to keep new clients waiting."""
+    if service.name != "cyrus" or error.cause != "timeout":
+        return None
+    count = len(machine.cgroups.processes(default_path(service.unit)))
+    if count < BUSY_PROCESS_COUNT:
+        return None
+    return causes.Obstacle(f"all {count} processes of cyrus may be in use (maxchild): "
+                           f"{error.reason}", remedy="check which clients use them; raise maxchild")
 
 
 def _current_state(machine: Machine, call: Call) -> str:

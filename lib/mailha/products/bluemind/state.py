@@ -43,7 +43,12 @@ FORMAT = 1
 # The state of bm-core
 
 class CoreUnresponsive(errors.Failed):
-    """bm-core does not report its state: its port is closed, or it does not respond."""
+    """bm-core does not report its state: its port is closed, or it does not respond.
+
+    is_down: True if the connection was refused.
+    """
+
+    is_down = False
 
 
 def query(machine: Machine, timeout: float) -> str:
@@ -66,7 +71,9 @@ def query(machine: Machine, timeout: float) -> str:
             machine, (host, STATE_PORT), "GET /api/system/installation/state", timeout,
             headers=_ACCEPT_HEADER)
     except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
-        raise CoreUnresponsive(f"cannot query the state of {name}: {error.reason}") from None
+        failure = CoreUnresponsive(f"cannot query the state of {name}: {error.reason}")
+        failure.is_down = isinstance(error, ConnectionFailed) and error.cause == "refused"
+        raise failure from None
     state = parse(body)
     if not state and status >= 500:
         raise CoreUnresponsive(f"cannot query the state of {name}: HTTP status {status}")

@@ -20,9 +20,10 @@ from mailha.node.packages import Version
 from mailha.products.cyrus import (config_reader, damaged_mailboxes, master, profile, saslauthd,
                                    upgrade)
 from mailha.products.cyrus.group import PID_DIRECTORY, RUN_DIRECTORY, Configurations, CyrusInstance
-from mailha.products.cyrus.monitor import check_banners
+from mailha.products.cyrus.monitor import find_full
 from mailha.products.cyrus.validation import CyrusValidation
 from mailha.services import managers, records, release
+from mailha.services.banners import BadBanner
 from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import disk_timeout
@@ -80,9 +81,20 @@ class Cyrus(MailServer):
 
     def check_responses(self, group: Group, states: list[Health]) -> None:
         """Check every banner, the logins, and the damaged mailboxes."""
-        check_banners(self.call, self.machine, group, states)
+        try:
+            super().check_responses(group, states)
+        except errors.Degraded:
+            self._provide_logins()      # a Cyrus that stays full for hours still needs saslauthd
+            raise
         self._provide_logins()
         damaged_mailboxes.require_undamaged(self.machine, group, disk_timeout(self.call))
+
+    def find_cause(self, service: Service, error: BadBanner) -> errors.Degraded | None:
+        """Return a common cause, or the service that has reached maxchild."""
+        cause = super().find_cause(service, error)
+        if cause is None and error.cause == "timeout":
+            return find_full(self.call, self.machine, service, error.address.port)
+        return cause
 
     def is_still_starting(self, group: Group) -> bool:
         """Return True if the master is still running the START section of cyrus.conf.

@@ -8,6 +8,7 @@ doveconf     reads the settings
 places       finds the mail directories in the settings and the user database
 locks        removes the lock files that a crash has left
 userdb       queries the user database as LMTP does
+limits       asks the master which services are full
 doveadm      lists users and their messages
 profile      the unit and the programs
 product      data for the administrator's commands

@@ -188,6 +188,12 @@ class Settings:
         files = [_file_of(block) for block in self.all.below("userdb")]
         return [*dict.fromkeys(files)] if all(files) and "%" not in "".join(files) else []
 
+    def has_database_server(self) -> bool:
+        """Return True if another server may hold users or passwords."""
+        blocks = [*self.all.below("userdb"), *self.all.below("passdb")]
+        return any((block["driver"] or block.name) in ("sql", "ldap", "dict", "lua")
+                   for block in blocks)
+
     def sql_files(self) -> list[str]:
         """Return the files with the SQL settings of Dovecot 2.3."""
         return [*dict.fromkeys(block["args"] for kind in ("userdb", "passdb")

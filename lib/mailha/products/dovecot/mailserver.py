@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from functools import cached_property
+from typing import Collection
 
 from mailha.agent.declaration import Call
 from mailha.cluster import cib
@@ -18,10 +19,11 @@ from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
-from mailha.products.dovecot import doveconf, locks, places, userdb
+from mailha.products.dovecot import doveconf, limits, locks, places, userdb
 from mailha.products.dovecot.profile import NAME, SERVICE
 from mailha.products.dovecot.validation import DovecotValidation, require_mail_disks
-from mailha.services import health, managers, records
+from mailha.services import causes, health, managers, records, silence
+from mailha.services.banners import BadBanner
 from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import disk_timeout
@@ -144,6 +146,9 @@ class Dovecot(MailServer):
             self._stop_now(service)
             raise
         except userdb.UserdbUnavailable as error:
+            if full := self._find_full(service, limits.SHARED_SERVICES):
+                self.call.log.warning(str(full))
+                return
             logged = self.explain_exit(service, None)
             if FATAL not in logged:
                 raise
@@ -218,7 +223,8 @@ class Dovecot(MailServer):
         not help, and would end all sessions.
         """
         super().check_responses(group, states)
-        socket = _userdb_socket(group.services[0])
+        service = group.services[0]
+        socket = _userdb_socket(service)
         if not socket:
             return          # no start was recorded
         timeout = max(1.0, self.call.time_left() / 4)
@@ -226,14 +232,53 @@ class Dovecot(MailServer):
         try:
             users = [userdb.find(self.machine, socket, name, timeout) for name in names]
         except userdb.UserdbUnavailable as error:
-            raise errors.Degraded(
-                f"{error.reason}: no user can log in, and mail is deferred",
-                remedy="check the database server; Dovecot recovers automatically when it is back"
-            ) from None
+            if stopped := causes.describe_stopped_process(self.machine, service):
+                raise silence.recover(self.call, self.machine, stopped) from None
+            full = self._find_full(service, limits.SHARED_SERVICES)
+            raise full or _database_finding(error) from None
         if names != [userdb.UNKNOWN_USER] and not any(user is not None for user in users):
             raise errors.Degraded(
                 f"Dovecot no longer finds {errors.join_names(names)}, and rejects their mail",
                 remedy="check its user database; their mail will bounce until this is fixed")
+        # No banner shows a limit on a TLS port, or one that clients meet after their login.
+        if full := self._find_full(service, limits.CLIENT_SERVICES):
+            raise full
+
+    def find_cause(self, service: Service, error: BadBanner) -> errors.Degraded | None:
+        """Return why Dovecot sends no banner although its master and its auth process work."""
+        common = super().find_cause(service, error)
+        if error.cause in ("slow", "answer") or common is None and error.is_down:
+            return common
+        machine, services = self.machine, self._read_limits(service)
+        if full := limits.find_full(services, limits.SHARED_SERVICES):
+            return full
+        try:
+            userdb.find(machine, _userdb_socket(service), userdb.UNKNOWN_USER,
+                        self.question_timeout())
+        except userdb.UserdbUnavailable as failure:
+            if failure.is_silent \
+                    and not doveconf.read(machine, self.question_timeout()).has_database_server():
+                return None
+            return _database_finding(failure)
+        name = limits.SERVICE_BY_PROTOCOL.get(error.address.protocol, "")
+        # The master also disconnects the clients of a service that hangs in its start.
+        return limits.find_full(services, [name]) \
+            or (common if isinstance(common, causes.Obstacle) else None)
+
+    def _read_limits(self, service: Service) -> list[limits.ServiceStatus]:
+        """Return the status of Dovecot's services. Raises errors.Failed."""
+        path = f"{os.path.dirname(_userdb_socket(service))}/{limits.SOCKET}"
+        return limits.read(self.machine, path, self.question_timeout())
+
+    def _find_full(self, service: Service, names: Collection[str]) -> errors.Degraded | None:
+        """Return a finding if one of the named services is full, and turns clients away."""
+        try:
+            services = self._read_limits(service)
+        except errors.Failed as error:
+            self.call.log.debug(f"cannot read Dovecot's limits: {error}")
+            return None
+        refusing = [status for status in services if status.is_full and status.was_full]
+        return limits.find_full(refusing, names)
 
     def _saved_users(self) -> list[str]:
         """Return the users that the start action saved."""
@@ -246,6 +291,12 @@ class Dovecot(MailServer):
     def clean_up(self, group: Group) -> None:
         """Remove the file with the saved users."""
         self.machine.files.remove(resource_path(SAVED_USERS_DIRECTORY, self.call.resource))
+
+
+def _database_finding(error: userdb.UserdbUnavailable) -> errors.Degraded:
+    return errors.Degraded(
+        f"{error.reason}: no user can log in, and mail is deferred",
+        remedy="check the database server; Dovecot recovers automatically when it is back")
 
 
 def _userdb_socket(service: Service) -> str:

@@ -33,7 +33,14 @@ A sample is enough, because most users have the same settings.
 
 
 class UserdbUnavailable(errors.Failed):
-    """The user database does not answer, or reports a failure. Its server may be down."""
+    """The user database does not answer, or reports a failure. Its server may be down.
+
+    is_silent: True if Dovecot's auth process has not even sent its version.
+    """
+
+    def __init__(self, reason: str, *, is_silent: bool = False) -> None:
+        super().__init__(reason)
+        self.is_silent = is_silent
 
 
 def find(machine: Machine, path: str, name: str, timeout: float) -> dict[str, str] | None:
@@ -83,5 +90,6 @@ def _query(machine: Machine, path: str, request: str, timeout: float) -> list[li
                     break
     except ConnectionFailed as error:
         raise UserdbUnavailable(
-            f"Dovecot's user database does not answer: {error.reason}") from None
+            f"Dovecot's user database does not answer: {error.reason}", is_silent=not answers
+        ) from None
     return answers

@@ -21,7 +21,8 @@ from mailha.common import errors
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.products.kopano.group import configuration_for_monitor
-from mailha.services.banners import BadBanners
+from mailha.services import causes
+from mailha.services.banners import BadBanner
 from mailha.services.service import Service
 
 DAGENT = "dagent"
@@ -34,31 +35,24 @@ DIRECTORY = "/run/mailha/kopano-busy"
 # Guarantee: a busy dagent counts as hung if no session has ended for this many seconds.
 HUNG_AFTER = 600.0
 
-_TCP_TABLES = ("/proc/net/tcp", "/proc/net/tcp6")
-_MAX_TABLE_SIZE = 1 << 26
-# The states ESTABLISHED and CLOSE_WAIT (tcp_states.h).
-_OPEN_STATES = ("01", "08")
-# The inode shown for every connection that is still waiting in the kernel's accept queue.
-_QUEUED_INODE = "0"
 
-
-def describe_overload(call: Call, machine: Machine, bad: BadBanners) -> str:
-    """Return a message if the dagent sends no banner because it is busy, otherwise "".
-
-    bad: the services that failed the banner check.
-    """
-    dagent = next((service for service, error in bad
-                   if service.name == DAGENT and error.cause == "timeout"), None)
-    if dagent is None:
-        return ""
+def find_cause(call: Call, machine: Machine, service: Service, error: BadBanner
+               ) -> errors.Degraded | None:
+    """Return a common cause of a bad banner, or that the dagent is busy. Raises errors.Failed."""
+    cause = causes.find(machine, service, error)
+    if cause is not None or service.name != DAGENT or error.cause != "timeout":
+        return cause
     with _log_errors(call):
         threads = _max_threads(call, machine)
-        sessions = _connections(machine, dagent) - {_QUEUED_INODE}
+        sessions = _sessions(machine, service)
         if len(sessions) >= threads \
                 and _seconds_without_progress(call, machine, sessions, threads) < HUNG_AFTER:
-            return (f"dagent is busy: {len(sessions)} LMTP sessions are open, and it serves "
-                    f"{threads} at a time (lmtp_max_threads)")
-    return ""
+            return causes.Obstacle(
+                f"dagent is busy: {len(sessions)} LMTP sessions are open, and it serves "
+                f"{threads} at a time (lmtp_max_threads)",
+                remedy="other clients must wait; to keep sessions free, set "
+                       "'lmtp_destination_concurrency_limit = 8' in Postfix")
+    return None
 
 
 def sessions_if_stalled(call: Call, machine: Machine, dagent: Service) -> set[str] | None:
@@ -67,7 +61,7 @@ def sessions_if_stalled(call: Call, machine: Machine, dagent: Service) -> set[st
         ports = {listening.port for listening in dagent.listens}
         if any(listener.waiting and listener.port in ports
                for listener in machine.sockets.listeners()):
-            sessions = _connections(machine, dagent) - {_QUEUED_INODE}
+            sessions = _sessions(machine, dagent)
             if len(sessions) < _max_threads(call, machine):
                 return sessions
     return None
@@ -76,7 +70,7 @@ def sessions_if_stalled(call: Call, machine: Machine, dagent: Service) -> set[st
 def has_accepted(call: Call, machine: Machine, dagent: Service, earlier_sessions: set[str]) -> bool:
     """Return True if the dagent has accepted a new session, or if that is unknown."""
     with _log_errors(call):
-        return bool(_connections(machine, dagent) - {_QUEUED_INODE} - earlier_sessions)
+        return bool(_sessions(machine, dagent) - earlier_sessions)
     return True
 
 
@@ -99,17 +93,9 @@ def _max_threads(call: Call, machine: Machine) -> int:
     return int(settings.value("lmtp_max_threads", "0")) or MAX_THREADS
 
 
-def _connections(machine: Machine, dagent: Service) -> set[str]:
-    """Return the inodes of the open connections to the dagent, and _QUEUED_INODE if any wait."""
-    ports = {f"{listening.port:04X}" for listening in dagent.listens}
-    inodes = set()
-    for table in _TCP_TABLES:
-        if machine.files.exists(table):
-            for line in machine.files.read(table, _MAX_TABLE_SIZE).decode("ascii").splitlines()[1:]:
-                fields = line.split()
-                if fields[1].rpartition(":")[2] in ports and fields[3] in _OPEN_STATES:
-                    inodes.add(fields[9])
-    return inodes
+def _sessions(machine: Machine, dagent: Service) -> set[str]:
+    """Return the inodes of the connections that the dagent has accepted."""
+    return causes.sessions(machine, [listening.port for listening in dagent.listens])
 
 
 def _seconds_without_progress(call: Call, machine: Machine, sessions: set[str],

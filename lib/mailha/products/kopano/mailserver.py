@@ -8,12 +8,13 @@ from typing import Any, Mapping
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.kopano import files, logs, monitor, profile, soap
+from mailha.products.kopano import busy, files, logs, monitor, profile, soap
 from mailha.products.kopano.configuration import ServiceConfiguration
 from mailha.products.kopano.group import configurations, installed_version, manager, service
 from mailha.products.kopano.validation import KopanoValidation
 from mailha.products.mariadb import database
 from mailha.services import records, synchronous
+from mailha.services.banners import BadBanner
 from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import output_path
@@ -224,6 +225,10 @@ class Kopano(MailServer):
     def check_responses(self, group: Group, states: list[Health]) -> None:
         """Read banners, sample the server's threads, and at depth 20 check its user plugin."""
         monitor.deep_check(self.call, self.machine, group, states)
+
+    def find_cause(self, service: Service, error: BadBanner) -> errors.Degraded | None:
+        """Return a common cause, or that the dagent is busy."""
+        return busy.find_cause(self.call, self.machine, service, error)
 
     def must_not_interrupt(self, state: Health) -> bool:
         """Return True while the server is upgrading its database."""

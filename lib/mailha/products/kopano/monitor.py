@@ -14,20 +14,23 @@ responds and Kopano still cannot use it.
 from __future__ import annotations
 
 from contextlib import contextmanager
+from functools import partial
 from typing import Iterator
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
+from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
 from mailha.products.kopano import busy, soap
 from mailha.products.kopano.busy import DAGENT
 from mailha.products.kopano.group import configuration_for_monitor
 from mailha.products.mariadb import database
 from mailha.products.mariadb.database import DatabaseAddress
-from mailha.services import banners, restarts
+from mailha.services import banners, silence
 from mailha.services.banners import BadBanners
 from mailha.services.grace_period import FaultTimer
 from mailha.services.health import Health
+from mailha.services.responses import Responses, recover
 from mailha.services.service import Group, Service
 
 # The number of calls in one sample of the server's threads. If one thread out of eight is dead, a
@@ -84,38 +87,24 @@ def shallow_check(call: Call, machine: Machine, group: Group, states: list[Healt
 
 def _check_services(call: Call, machine: Machine, group: Group, services: list[Service]) -> None:
     """Check that all banners are valid and every sampled server thread can use the database."""
-    failures = banners.check_all(call, machine, services)
+    responses = Responses(call, machine, group, partial(busy.find_cause, call, machine))
+    responses.read(services)
     # Sample before any banner is retried, because each 421 may leak a thread of the dagent.
     _sample_server(call, machine, services)
-    database_responds = _needs_database(failures) and _check_database(call, machine)
-    overload = busy.describe_overload(call, machine, failures)
-    failures = banners.retry(call, machine, _without_dagent(failures) if overload else failures)
-    # The dagent's sessions may have been counted just after one had ended, so count them again.
-    overload = overload or busy.describe_overload(call, machine, failures)
-    failures = restarts.kill_and_retry(call, machine, group, _without_dagent(failures) if overload
-                                       else failures)
-
-    def explain(text: str) -> str:
-        if database_responds and _needs_database(failures):
+    database_responds = _needs_database(responses.failures) and _check_database(call, machine)
+    responses.investigate()
+    try:
+        responses.conclude()
+    except errors.MailhaError as error:
+        if database_responds and _needs_database(responses.failures):
             _sample_server(call, machine, services)
-            text += "; the database responds"
-        return text
-
-    banners.raise_if_bad(group, failures, explain)
-    if overload:
-        raise errors.Degraded(
-            overload, remedy="other clients must wait; to keep sessions free, set "
-                             "'lmtp_destination_concurrency_limit = 8' in Postfix")
+            error.reason += "; the database responds"
+        raise
 
 
 def _needs_database(failures: BadBanners) -> bool:
     """Return True if an unreachable database could explain one of the bad banners."""
     return any(service.name in SERVICES_NEEDING_DATABASE for service, _ in failures)
-
-
-def _without_dagent(failures: BadBanners) -> BadBanners:
-    """Return the failed banner checks of all services except the dagent."""
-    return [(service, error) for service, error in failures if service.name != DAGENT]
 
 
 def _check_stalled_dagent(call: Call, machine: Machine, group: Group, dagent: Service,
@@ -126,15 +115,18 @@ def _check_stalled_dagent(call: Call, machine: Machine, group: Group, dagent: Se
 
     sessions: the dagent's sessions before this check.
     """
+    if silence.describe_load(machine, default_path(dagent.unit)):
+        return
     failures = banners.check_all(call, machine, [dagent])
     if not failures or failures[0][1].cause != "timeout":
         return
     failures = banners.retry(call, machine, failures)
-    if failures and not busy.has_accepted(call, machine, dagent, sessions):
+    if failures and failures[0][1].cause == "timeout" \
+            and not busy.has_accepted(call, machine, dagent, sessions):
         # Without the database a new dagent would leak its threads too, so report "degraded"
         # instead of killing this one.
         _check_database(call, machine)
-        banners.raise_if_bad(group, restarts.kill_and_retry(call, machine, group, failures))
+        recover(call, machine, group, failures)
 
 
 def _sample_server(call: Call, machine: Machine, services: list[Service]) -> None:
@@ -215,6 +207,7 @@ def _require_reachable(call: Call, machine: Machine, address: DatabaseAddress) -
         database.probe(machine, address, min(10.0, max(1.0, call.time_left() / 4)))
     except database.DatabaseUnreachable as error:
         unusable_timer(call, machine).reset()
+        silence.forget(call, machine)
         raise errors.Degraded(f"{error.reason}; Kopano recovers by itself when it is back",
                               remedy=error.remedy) from None
 
@@ -224,19 +217,22 @@ def _open_store(call: Call, machine: Machine, services: list[Service]) -> None:
     pipe = _server_socket(services)
     if pipe is None:
         return
+    timer = silence.timer(call, machine, "logon")
     try:
         soap.log_on(machine, pipe, min(15.0, max(1.0, call.time_left() / 2)))
     except (soap.UserPluginFailed, soap.UnexpectedSoapError) as error:
         # The server does respond, so a recovery would not help. A directory server that is down is
         # down for the other node too, and an unknown error may have been caused by this request.
+        timer.reset()
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     except soap.LogonRefused:
         pass        # already logged by _sample_server()
-    except soap.ServerUnresponsive:
+    except soap.ServerUnresponsive as error:
         # The server also stops responding if the database host drops every packet. That is not
         # Kopano's fault, so report "degraded" in that case.
         _check_database(call, machine)
-        raise
+        raise silence.judge(call, machine, error.reason, timer.seconds()) from None
+    timer.reset()
 
 
 def _server_socket(services: list[Service]) -> str | None:

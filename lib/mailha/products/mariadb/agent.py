@@ -16,12 +16,13 @@ from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agen
 from mailha.agent.values import Name, Path
 from mailha.cluster import cib
 from mailha.common import errors
+from mailha.node.cgroups import default_path
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.products.mariadb import database, durability
 from mailha.products.mariadb.database import DatabaseAddress
 from mailha.products.mariadb.durability import Danger
-from mailha.services import data, disk_hang, health, managers, records, updating
+from mailha.services import data, disk_hang, health, managers, records, silence, updating
 from mailha.services.grace_period import FaultTimer
 from mailha.services.health import STARTING, STOPPING
 from mailha.services.launch import Launcher
@@ -40,9 +41,6 @@ SERVICE = Service("mariadb", "mariadb.service", touches_data=True, stop_timeout=
 
 BANNER_TIMEOUT = 10.0
 """The timeout for the server's banner in seconds. A healthy server takes milliseconds."""
-
-UNRESPONSIVE_LIMIT = 300.0
-"""Seconds without a banner after which the monitor fails."""
 
 STOP_TIMEOUT_WHEN_HUNG = 60.0
 """The stop timeout for a hung server, in seconds. InnoDB handles SIGKILL like a power loss."""
@@ -122,7 +120,7 @@ class MariaDB(MailServer):
         """Return the unit as a group of one service, with a short stop timeout if it is hung."""
         group = _group(self.call, self.machine)
         timer = _unresponsive_timer(self.call, self.machine)
-        if timer.is_running() and timer.seconds() >= UNRESPONSIVE_LIMIT:
+        if timer.is_running() and timer.seconds() >= silence.HUNG_AFTER:
             return group._replace(services=[
                 service._replace(stop_timeout=STOP_TIMEOUT_WHEN_HUNG)
                 for service in group.services])
@@ -139,7 +137,8 @@ def _stop(call: Call, machine: Machine) -> None:
 
 
 def _monitor(call: Call, machine: Machine) -> None:
-    updating.monitor_unless_updating(call, machine, lambda: _check(call, machine))
+    silence.limit_monitor(call, machine, lambda: updating.monitor_unless_updating(
+        call, machine, lambda: _check(call, machine)))
 
 
 def _check(call: Call, machine: Machine) -> None:
@@ -176,17 +175,28 @@ def _check(call: Call, machine: Machine) -> None:
 def _check_banner(call: Call, machine: Machine) -> None:
     """Check that the server responds. Raises errors.Degraded at first, and later errors.Failed."""
     socket = _socket(call, machine)
+    timeout = call.time_left() / 2
+    if not _unresponsive_timer(call, machine).is_running():
+        timeout = min(BANNER_TIMEOUT, timeout)
+    begin = machine.clock.monotonic()
     try:
-        database.probe(machine, DatabaseAddress("localhost", 0, socket, "", ""),
-                       min(BANNER_TIMEOUT, call.time_left() / 2), user=USER)
+        database.probe(machine, DatabaseAddress("localhost", 0, socket, "", ""), timeout, user=USER)
     except database.DatabaseUnreachable as error:
         if error.cause == "timeout":
             _report_unresponsive(call, machine, socket)
+        _unresponsive_timer(call, machine).reset()
         if error.cause:
             raise errors.Degraded(
                 f"MariaDB is running but does not accept connections at {socket}",
                 remedy="if that is not its socket, set the 'socket' parameter") from None
+        if error.reply:
+            raise errors.Degraded(f"MariaDB refuses new clients: '{error.reply}'",
+                                  remedy=error.remedy) from None
     _unresponsive_timer(call, machine).reset()
+    seconds = machine.clock.monotonic() - begin
+    if seconds > BANNER_TIMEOUT:
+        raise errors.Degraded(f"MariaDB is slow: it takes {seconds:.0f} s to answer",
+                              remedy="check the load of this node")
 
 
 def _check_settings(call: Call, machine: Machine) -> None:
@@ -235,11 +245,7 @@ def _report_unresponsive(call: Call, machine: Machine, socket: str) -> None:
     """Raise errors.Degraded for an unresponsive server, and errors.Failed after the limit."""
     duration = _unresponsive_timer(call, machine).seconds()
     reason = f"MariaDB is running but has sent no banner at {socket} for {duration:.0f} s"
-    if duration >= UNRESPONSIVE_LIMIT:
-        raise errors.Failed(reason, remedy="it is hung and will be restarted")
-    raise errors.Degraded(reason,
-                          remedy=f"it will be restarted after {UNRESPONSIVE_LIMIT:.0f} s; see its "
-                                 "log, and check that its disk responds")
+    raise silence.judge(call, machine, reason, duration, default_path(_unit(call)))
 
 
 def _socket(call: Call, machine: Machine) -> str:
@@ -276,9 +282,10 @@ longer than the timeout, start succeeds, and monitor reports "degraded" (190) un
 ready. If the server cannot start because its disk is full, start retries as soon as there is free
 space, within the timeout.
 
-monitor reads the banner on the local socket. Any reply counts, even "Too many connections". An
-unresponsive server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts
-it. A server that is starting, or does not listen on that socket, is "degraded" and is left alone.
+monitor reads the banner on the local socket. A refusal, such as "Too many connections", is
+"degraded" (190), and causes no restart. An unresponsive server is "degraded", and fails after five
+minutes, or after 30 minutes under overload, so that Pacemaker restarts it.
+A server that is starting, or does not listen on that socket, is "degraded" and is left alone.
 monitor logs in as root. If root needs a password, MariaDB logs "Access denied" each time;
 unix_socket authentication prevents that.
 

@@ -71,9 +71,11 @@ class DatabaseUnreachable(errors.Failed):
     """Kopano's database does not respond. Kopano reconnects by itself when it is back.
 
     cause: the ConnectionFailed cause, such as "timeout", or "" if there was a reply.
+    reply: the text with which the server has refused the connection, or "".
     """
 
     cause = ""
+    reply = ""
 
 
 def probe(machine: Machine, database: DatabaseAddress, timeout: float, *,
@@ -148,15 +150,19 @@ def _handshake(machine: Machine, database: DatabaseAddress, endpoint: Endpoint, 
             banner = packets.receive()
             if banner[:1] == bytes([_ERROR]):
                 number, text = _parse_error(banner)
-                raise _unreachable_error(database, f"it replies '{text}'",
-                                         _REMEDIES.get(number, ""))
+                refusal = _unreachable_error(database, f"it replies '{text}'",
+                                             _REMEDIES.get(number, ""))
+                refusal.reply = text
+                raise refusal
             if banner[:1] != bytes([_PROTOCOL_10]):
                 raise _unreachable_error(database, "the service at that address is not MySQL",
                                          "correct mysql_host and mysql_port in server.cfg")
-            if connect_twice:
-                _handshake(machine, database, endpoint, deadline, user,
-                           connect_twice=False)
-            _log_in_and_quit(packets, banner, user)
+            try:
+                if connect_twice:
+                    _handshake(machine, database, endpoint, deadline, user, connect_twice=False)
+            finally:
+                # Otherwise a full server would count connect errors, and block this node.
+                _log_in_and_quit(packets, banner, user)
     except ConnectionFailed as error:
         problem, remedy = (f"timed out ({error.reason})", "check its node and its disk") \
             if error.cause == "timeout" else (error.reason, "check that it is running")

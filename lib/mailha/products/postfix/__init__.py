@@ -3,6 +3,7 @@
 
 agent         the ocf:mailha:postfix agent: parameters, start, stop, monitor
 listeners     the port on which Postfix is checked, and whether it sends a banner there
+busy          why a running Postfix sends no banner
 ownership     changes the owner of the shared queue to Postfix's uid on this node
 queue         mounts the shared queue, and moves messages from the local queue into it
 integrity     prepares the queue for the check that Postfix runs at its start

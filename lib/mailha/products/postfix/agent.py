@@ -13,8 +13,9 @@ from mailha.node import mounts
 from mailha.node.commands import ChildFailed
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import SystemdUnavailable, Unit
-from mailha.products.postfix import integrity, listeners, queue
+from mailha.products.postfix import busy, integrity, listeners, queue
 from mailha.services.actions import actions
+from mailha.services.banners import BadBanner
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import MANUAL_NODE, disk_timeout, require_stonith
 from mailha.services.service import SYSTEMD, Group, Listening, Service
@@ -94,6 +95,10 @@ class Postfix(MailServer):
             except errors.Failed as error:
                 self.call.log.warning(f"cannot check the queue: {error}")
 
+    def find_cause(self, service: Service, error: BadBanner) -> errors.Degraded | None:
+        """Return why Postfix sends no banner although its master works."""
+        return busy.find_cause(self.machine, service, error, self.question_timeout())
+
     def clean_up(self, group: Group) -> None:
         """Unmount the queue, and let the node send its local mail again."""
         [local_queue] = group.mount_points
@@ -147,6 +152,9 @@ on that port (depth 10). The port is 25, or another port from master.cf if Postf
 on 25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS
 wrapper mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
 None is expected either if the port offers logins through Dovecot, and Postfix starts without it.
+
+A Postfix that has reached maxproc, replies 421, is blocked by a firewall, or waits for a milter or
+the resolver is "degraded" (190). It is restarted only if showq is silent too, for five minutes.
 
 stop stops Postfix, verifies that none of its processes is still running, and unmounts queue_dir.
 Any other file system at the queue directory stays mounted.
