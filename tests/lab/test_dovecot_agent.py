@@ -263,15 +263,16 @@ def test_limit_behind_the_login_is_named(node):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("verdict", ["reject", "drop"])
-def test_ban_of_the_monitor_does_not_restart_dovecot(node, verdict):
-    node.sh("nft 'add table inet ban; add chain inet ban in { type filter hook input priority 0; };"
-            f" add rule inet ban in tcp dport 143 {verdict}'")
+@pytest.mark.parametrize("rule", ["dport 143 prohibit", "sport 143 blackhole"])
+def test_ban_of_the_monitor_does_not_restart_dovecot(node, rule):
+    """Routing rules reject the connection or drop its reply, because this node has no firewall."""
+    node.sh(f"ip rule add pref 1 ipproto tcp {rule}; ip rule add pref 2 table local; "
+            "ip rule del pref 0")
     try:
         assert node.call("start").code == 0
         assert_degraded(node, "a firewall blocks the monitor")
     finally:
-        node.sh("nft delete table inet ban")
+        node.sh("ip rule add pref 0 table local; ip rule del pref 1; ip rule del pref 2")
     assert node.call("monitor", level=10).code == 0
 
 
