@@ -118,7 +118,7 @@ def test_failed_update_is_recorded_before_failover(mailnode: Node, level: int) -
         mailnode.script("webserver", 8080).mode = "unresponsive"
     else:
         mailnode.machine.systemd.lose("bm-cyrus-imapd.service")
-    assert mailnode.monitor(level).code == 1
+    assert mailnode.monitor(level).code == (190 if level else 1)
     assert mailnode.last_run() == "4.10.0-1"
 
 

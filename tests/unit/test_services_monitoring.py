@@ -182,13 +182,13 @@ def test_listener_is_attributed_by_its_cgroup(monkeypatch: pytest.MonkeyPatch) -
 
 def test_default_mail_server_checks_the_banners() -> None:
     node = running()
-    call = SimpleNamespace(time_left=lambda: 60.0)
+    call = SimpleNamespace(time_left=lambda: 60.0, resource=RESOURCE, in_cluster=False, log=Log())
     server = MailServer(call, node)  # type: ignore[arg-type]
     services = group(optional=["ical"])
     states = node.call(health.read_states, services, timeout=5.0)
     server.check_responses(services, states)
     main(node, "ical").state = "T"
-    with pytest.raises(errors.Degraded, match="optional services do not respond: ical"):
+    with pytest.raises(errors.Degraded, match="optional services do not respond: .*ical"):
         server.check_responses(services, states)
     main(node, "dagent").state = "T"
     with pytest.raises(errors.Failed, match="dagent"):

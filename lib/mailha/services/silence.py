@@ -85,7 +85,7 @@ def recover(call: Call, machine: Machine, reason: str) -> errors.MailhaError:
             return errors.Degraded(reason, remedy=f"its restart is postponed: {error.reason}")
         if status.is_last_chance(call.resource, call.node):
             return errors.Degraded(
-                f"{reason}; after another failure no node could run it",
+                f"not restarted, because no node could run it afterwards: {reason}",
                 remedy=f"to allow a restart, run 'crm_resource --cleanup -r {call.resource}'",
             )
     return errors.Failed(reason, remedy="it is hung and will be restarted")
