@@ -226,7 +226,7 @@ FIRST_REPLY = {"session": 1, "differing": [], "wanted": [], "due": [], "problems
     ({}, (0, "")),
     ({"release": "9.0.0", "new": {"member": 1}}, (0, "")),
     ({"conflicts": 1}, (190, "bob keeps copies of locally changed files; run 'mailha sync "
-                             "kept' on bob"))])
+                             "kept --open' on bob"))])
 def test_sender_accepts_the_reply_of_another_release(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch, changes: dict, verdict: tuple) -> None:
     set_reply(monkeypatch, {**FIRST_REPLY, **changes})

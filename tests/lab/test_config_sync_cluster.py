@@ -244,7 +244,7 @@ def test_sender_failure_causes_no_failover(lab: Lab) -> None:
     wait_for("the group on alice", functools.partial(runs_on, lab, "alice"))
 
 
-def test_failover_keeps_acknowledged_and_sets_aside_unsent(lab: Lab) -> None:
+def test_failover_keeps_acknowledged_and_unsent_changes(lab: Lab) -> None:
     sh(lab, "alice", f"echo 'two@example.com two' >{MAP}")
     flush(lab, "alice")
     before = generation(lab, "alice")
@@ -262,8 +262,11 @@ def test_failover_keeps_acknowledged_and_sets_aside_unsent(lab: Lab) -> None:
     # The fencing has powered alice on again.
     wait_for("bob's configuration on alice", lambda: "four@" in sh(
         lab, "alice", "cat /etc/postfix/four 2>/dev/null || :") if is_up(lab, "alice") else "")
+    assert "three@" in sh(lab, "alice", f"cat {MAP}")
+    assert f"{MAP}: the peer changed it later" in sh(lab, "bob", "mailha sync push")
+    sh(lab, "bob", "mailha sync push --force")
     wait_for("the map of the survivor on alice", lambda: "two@" in sh(lab, "alice", f"cat {MAP}"))
-    # Alice's unsent changes are not merged, but they are kept and reported.
+    # The discarded changes are kept and reported.
     kept = sh(lab, "alice", "cd /var/lib/mailha/sync/sync/kept; find . -name '*~unsent' | sort")
     assert "./etc/app/unsent~" in kept and "./etc/postfix/virtual~" in kept
     assert "three@" in sh(lab, "alice",

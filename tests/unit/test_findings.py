@@ -12,6 +12,7 @@ from cli_machine import call
 from test_cli_check import REFUSED, node, proof_result  # noqa: F401
 from test_cli_status import pair  # noqa: F401
 
+from mailha.check import config_sync
 from mailha.findings import catalog
 from mailha.findings.effects import Effect, Takeover
 from mailha.findings.finding import Finding
@@ -19,6 +20,7 @@ from mailha.findings.readiness import readiness
 from mailha.node import documents
 from mailha.services.validation import START_FAILS
 from mailha.status import topics
+from mailha.sync.outdated import Outdated
 
 RELEASED = (Path(__file__).parent / "data/released-findings.txt").read_text().splitlines()
 
@@ -51,6 +53,16 @@ def test_fault_of_the_flow_and_risky_setting_block_no_switchover(pair):  # noqa:
     report = json.loads(pair.status("--json").out)
     assert {"mail-flow", "setting"} <= {finding["check"] for finding in report["findings"]}
     assert report["takeover"]["state"] == "ok"
+    assert call(pair.machine, "switchover", "--dry-run").code == 0
+
+
+def test_old_configuration_is_alerted_and_blocks_no_switchover(pair, monkeypatch):  # noqa: F811
+    record = Outdated("bob", pair.since, paths=["/etc/aliases"])
+    monkeypatch.setattr(config_sync, "collect_outdated", lambda *_: {"config": record})
+    assert pair.minutes(2) == [record.describe("alice")]
+    assert "mailha switchover bob" in " ".join(pair.sent[0].body.split())
+    for command in "status", "check":
+        assert '"old-configuration"' in call(pair.machine, command, "--json").out
     assert call(pair.machine, "switchover", "--dry-run").code == 0
 
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import errno
+import hashlib
 import json
 import os
 from pathlib import Path
@@ -66,6 +67,8 @@ class Node(SyncNode):
 def follow(active: Node, standby: Node) -> list[str]:
     accounts.merge(active.machine, CONTENTS)
     accounts.export(active.machine, CONTENTS, accounts.current_keys(active.machine, CONTENTS))
+    digest = hashlib.sha256(active.path(accounts.FILE).read_bytes()).hexdigest()
+    accounts.acknowledge(active.machine, digest)
     return accounts.receive(standby.machine, CONTENTS, active.read(accounts.FILE))
 
 

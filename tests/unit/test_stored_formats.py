@@ -206,4 +206,6 @@ def test_former_sender_keeps_unsent_changes(pair):
     alice, bob = pair
     alice.write("/etc/app.conf", "not sent\n")
     replicate(bob, alice, generation=8)
+    assert alice.read("/etc/app.conf") == "not sent\n"
+    replicate(bob, alice, generation=8, force=True)
     assert alice.read("/etc/app.conf") == "two\n" and alice.kept() == ["/etc/app.conf unsent"]

@@ -86,7 +86,8 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
 def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
     """Return the facts that change from minute to minute and are quick to read."""
     facts = Facts(name, machine.clock.wall(), has_timer=machine.files.exists(LINK),
-                  probe=result.read(machine), sync=config_sync.collect(machine, cib))
+                  probe=result.read(machine), sync=config_sync.collect(machine, cib),
+                  outdated=config_sync.collect_outdated(machine, cib))
     parts: list[Callable[[], None]] = [lambda: _add_space(machine, cib, facts)]
     if any(resource.agent == mirrors.AGENT for resource in all_resources(cib)):
         parts.append(lambda: _add_mirrors(machine, facts))

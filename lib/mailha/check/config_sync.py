@@ -13,7 +13,9 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.model import SYNC
-from mailha.sync import control
+from mailha.sync import control, outdated
+from mailha.sync.outdated import Outdated
+from mailha.sync.settings import SyncPlaces
 
 REPLY_TIMEOUT = 1.0
 """The sender replies from its memory, within milliseconds."""
@@ -34,6 +36,16 @@ def collect(machine: Machine, cib: Cib) -> dict[str, str]:
                 reasons[resource.identifier] = control.query(
                     machine, resource.identifier, {"do": "status"}, REPLY_TIMEOUT)["reason"]
     return reasons
+
+
+def collect_outdated(machine: Machine, cib: Cib) -> dict[str, Outdated]:
+    """Return the record of each resource for which this node may have an old configuration."""
+    records = {}
+    for resource in all_resources(cib):
+        if resource.agent == SYNC:
+            if record := outdated.read(machine, SyncPlaces(resource.identifier)):
+                records[resource.identifier] = record
+    return records
 
 
 def confirm(machine: Machine, reasons: dict[str, str]) -> None:

@@ -24,6 +24,7 @@ from mailha.common import errors
 from mailha.flow.result import ProbeResult
 from mailha.node import documents
 from mailha.node.space import Space
+from mailha.sync.outdated import Outdated
 from mailha.products.product import MailboxState
 
 FORMAT = 1
@@ -107,7 +108,7 @@ class Facts:
     own_space: the usage of the node's local file systems.
     sbd: the facts about sbd; None if the release does not report them.
     needs: see mailha.check.needs; None if the release does not report them.
-    sync: see mailha.check.config_sync.
+    sync, outdated: see mailha.check.config_sync.
     unknown: the checks that could not be done.
     """
 
@@ -145,6 +146,7 @@ class Facts:
     sbd: SbdFacts | None = None
     needs: NeedsFacts | None = None
     sync: dict[str, str] = field(default_factory=dict)
+    outdated: dict[str, Outdated] = field(default_factory=dict)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
@@ -154,7 +156,7 @@ class Facts:
     def quick_part(self) -> Facts:
         """Return only the facts that collect_quickly() also collects."""
         return Facts(self.node, self.time, mirrors=self.mirrors, has_timer=self.has_timer,
-                     probe=self.probe, space=self.space, sync=self.sync)
+                     probe=self.probe, space=self.space, sync=self.sync, outdated=self.outdated)
 
 
 def parse(document: str) -> Facts:
@@ -197,6 +199,8 @@ def parse(document: str) -> Facts:
             sbd=documents.load(SbdFacts, data["sbd"]) if data.get("sbd") else None,
             needs=documents.load(NeedsFacts, data["needs"]) if data.get("needs") else None,
             sync=dict(data.get("sync", {})),
+            outdated={name: documents.load(Outdated, members)
+                      for name, members in data.get("outdated", {}).items()},
             unknown=list(data["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
         raise errors.Failed("this is not the output of 'mailha check --facts'",

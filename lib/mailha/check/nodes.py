@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import shlex
-from typing import Callable, Iterator, Mapping
+from typing import Callable, Iterable, Iterator, Mapping
 
 from mailha.check import (block_lists, certificates, companions, flow, logins, postfix, settings,
                           site, space, watch_settings)
@@ -21,6 +21,9 @@ from mailha.products.catalog import MAIL_SERVERS, mail_servers
 SAME_RELEASE = "install the same release, first on the standby"
 
 RUNBOOKS = "/usr/share/doc/mailha/docs/runbooks.md"
+
+_ACCOUNT_FILES = {catalog.USER_MISSING: "/etc/passwd", catalog.USER_PASSWORD: "/etc/shadow",
+                  catalog.GROUPS_DIFFER: "/etc/group"}
 
 MAX_CLOCK_DIFFERENCE = 10.0
 """The clock difference to tolerate, in seconds. A slow SSH login can look like a smaller one."""
@@ -152,6 +155,7 @@ def _differing(facts: Mapping[str, Facts], kind: catalog.Kind,
 def _differing_files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
     """Yield the files that differ both with the nodes' own names masked and with them left in."""
     paths = {path for node_facts in facts.values() for path in node_facts.files}
+    paths -= _newer_on_standby(facts)
     differing = sorted(path for path in paths if all(
         len({node_facts.files.get(path, " ").split(" ")[index]
              for node_facts in facts.values()}) > 1
@@ -170,6 +174,25 @@ def _differing_files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
                       "or does not start.", "copy them from the active node; config-sync does not "
                       "copy a file that contains a node's name or address: see "
                       "'mailha sync status'")
+
+
+def _newer_on_standby(facts: Mapping[str, Facts]) -> set[str]:
+    """Return the paths that the finding "old-configuration" reports."""
+    paths: set[str] = set()
+    for node_facts in facts.values():
+        for record in node_facts.outdated.values():
+            paths.update(record.paths)
+    return paths
+
+
+def without_newer_accounts(findings: Iterable[Finding], facts: Mapping[str, Facts]
+                           ) -> list[Finding]:
+    """Omit the differences that newer accounts on the standby explain.
+
+    Their remedies would undo the changes, and they would block the switchover that ends them.
+    """
+    newer = _newer_on_standby(facts)
+    return [finding for finding in findings if _ACCOUNT_FILES.get(finding.kind) not in newer]
 
 
 def _local_passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:

@@ -83,6 +83,7 @@ def local_facts(machine: Machine) -> Facts:
         return collect(machine, None, os.uname().nodename.partition(".")[0], mailha.__version__)
     facts = collect(machine, cib, name, mailha.__version__)
     config_sync.confirm(machine, facts.sync)
+    facts.outdated = config_sync.collect_outdated(machine, cib)
     facts.time = machine.clock.wall()       # the other node compares it with its own clock
     return facts
 
@@ -204,7 +205,9 @@ def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyRepor
     answer_times = {}
     others = [node for node in situation.status.online if node not in situation.facts]
     if others:
-        config_sync.confirm(machine, situation.facts[situation.here].sync)
+        local = situation.facts[situation.here]
+        config_sync.confirm(machine, local.sync)
+        local.outdated = config_sync.collect_outdated(machine, situation.cib)
     for node, facts in _query_nodes(machine, others).items():
         if isinstance(facts, Facts):
             situation.facts[facts.node] = facts
@@ -231,6 +234,7 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
                        *mailboxes.find_problems({node: facts.mailboxes
                                                  for node, facts in situation.facts.items()})]
+    report.findings = nodes.without_newer_accounts(report.findings, situation.facts)
     report.has_mail, probed = situation.service is not None, flow.last_probe(situation)
     if probed:
         report.probe_state, text = probed[0].verdict()

@@ -41,6 +41,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from _nodes(situation)
     yield from maintenance.find_problems(situation)
     yield from _resources(situation)
+    yield from _old_configuration(situation)
     yield from _units(situation)
     yield from _constraints(situation)
     yield from _corosync(situation)
@@ -188,6 +189,17 @@ def _sync_degraded(situation: Situation, failure: Failure) -> Iterator[Finding]:
         yield Finding(catalog.SYNC_DEGRADED, WARNING,
                       f"'{failure.resource}' on {failure.node} is degraded: {one_line(reason)}",
                       "The next failover may fail.", remedy, resource=failure.resource)
+
+
+def _old_configuration(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding if the active node lacks changes of its peer, or may lack them."""
+    active = situation.service.node(situation.status) if situation.service else None
+    for node, facts in situation.facts.items():
+        for resource, record in facts.outdated.items():
+            if node == active or node in situation.status.places.get(resource, ()):
+                yield Finding(catalog.OLD_CONFIGURATION, WARNING, record.describe(node),
+                              "Mail for a user who was added later is rejected, and old passwords "
+                              "and settings apply.", record.remedy(node))
 
 
 def _degraded(resource: Resource, failure: Failure) -> Finding:

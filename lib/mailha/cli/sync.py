@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """``mailha sync``: the administrator's commands for config-sync.
 
-Each group of verbs has a module: sync_pair, sync_status, sync_diff, sync_control and sync_kept. Two
-more verbs are internal:
+Each group of verbs has a module: sync_pair, sync_status, sync_diff, sync_control and sync_kept.
+Three more verbs are internal:
 
+catch-up is run by the site-mounts agent before the mail starts; see mailha.sync.catching_up.
 send     is run by mailha-sync@RESOURCE.service on the active node.
 receive  is the forced command for a peer's key in root's authorized_keys. Besides receiving files,
          it serves the peer's other requests, such as those of `mailha check` and `mailha drill`;
@@ -18,14 +19,14 @@ from typing import Dict, Iterator
 from mailha.cli import sync_control, sync_diff, sync_kept, sync_pair, sync_status
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import receiving, sending
+from mailha.sync import catching_up, receiving, sending
 
 DESCRIPTION = """\
 The mail server configuration is replicated from the active node: the node on which the
 ocf:mailha:config-sync resource is running sends every change to its peers. These commands pair
 nodes, show which files are replicated, and restore overwritten files."""
 
-INTERNAL_VERBS = ("send", "receive")
+INTERNAL_VERBS = ("send", "receive", "catch-up")
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -40,12 +41,21 @@ def declare(parser: argparse.ArgumentParser) -> None:
     receive = verbs.add_parser("receive", description="Serve one request from a sender. A peer "
                                "runs this command over SSH.")
     receive.set_defaults(act=_receive)
+    catch_up = verbs.add_parser("catch-up", description="Get the changes that the former active "
+                                "node has not sent. The site-mounts agent runs this command.")
+    catch_up.add_argument("node", metavar="NODE", help="the name of this node")
+    catch_up.set_defaults(act=_catch_up)
     verbs.choices = _Choices(verbs.choices)
 
 
 def _receive(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Serve the request that another node has passed as its SSH command."""
     receiving.main(machine)
+
+
+def _catch_up(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Print each warning on one line, for the agent's log."""
+    catching_up.catch_up(machine, options.node, terminal.line)
 
 
 class _Choices(Dict[str, argparse.ArgumentParser]):

@@ -17,6 +17,7 @@ from mailha.common.errors import printable
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import control, hooks, settings
+from mailha.sync.comparing import NEWER
 from mailha.sync.control import NoSender
 from mailha.sync.generation import StateDamaged, SyncState, accept_generation
 from mailha.sync.pause import Pause
@@ -36,7 +37,8 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
         "returns when the peers have written them to disk.")
     push.add_argument("--force", action="store_true",
                       help="delete files on the peers even if the deletion limit is exceeded, or a "
-                           "directory was emptied on this node")
+                           "directory was emptied on this node; also discard the changes that a "
+                           "peer made as the active node and has not sent")
     push.add_argument("--timeout", type=float, default=DEFAULT_PUSH_TIMEOUT, metavar="SECONDS",
                       help="time limit (default %(default).0f)")
     push.set_defaults(act=_push)
@@ -87,7 +89,9 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
         terminal.say(f"{peer['node']}: {state}")
         for problem in problems[:MAX_PATHS_SHOWN]:
             terminal.say(f"{printable(problem['path'])}: {problem['reason']}", indent=4)
-        if problems or peer["unsent"] or peer["reason"]:
+        # A peer with newer files lacks nothing, and a switchover to it is the remedy.
+        is_missing = any(problem.get("code") != NEWER for problem in problems)
+        if is_missing or peer["unsent"] or peer["reason"]:
             incomplete.append(peer)
     if incomplete:
         raise errors.Failed("the configuration is not in sync on " + ", ".join(

@@ -33,6 +33,7 @@ ACTION_DESCRIPTIONS = {
     "replaced": "would be replaced; a copy is kept",
     "deleted": "would be deleted; a copy is kept",
     "left alone": "exists only on the peer, was never replicated, and stays",
+    "newer": "was changed later on the peer, and stays as it is there",
     "withheld": "contains the peer's name or address, and stays; copy the correct version by hand"}
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 from argparse import _SubParsersAction
 
 from mailha.cli import sync_resource
@@ -16,7 +17,7 @@ from mailha.common import errors
 from mailha.common.errors import printable
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import kept, restoring
+from mailha.sync import hooks, kept, peers, restoring
 from mailha.sync.kept import NEEDS_REVIEW, format_time
 
 
@@ -73,11 +74,19 @@ def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
     if not path:
         terminal.say(f"{len(copies)} copies, {sum(copy.size for copy in copies)} bytes in total. "
                      + kept.RETENTION_TEXT)
+    unreviewed = sum(copy.why in NEEDS_REVIEW for copy in copies)
+    if unreviewed:
+        if unreviewed < len(copies):
+            terminal.say(f"Copies that need review: {unreviewed}; '--open' lists only these.")
+        terminal.say(kept.review_advice(options.on or peers.node_name(machine)))
 
 
 def _restore(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     places = sync_resource.selected_resource(machine, options)
     path = _require_absolute(options.path)
+    if options.on and options.on not in machine.files.names(peers.PEERS) \
+            and options.on == peers.node_name(machine):
+        options.on = None       # the node that keeps the copy has become the active node
     if options.to is None:
         restoring.refuse_on_standby(machine, places)
     copy = restoring.choose_copy(restoring.list_copies(machine, places, path, options.on),
@@ -91,6 +100,15 @@ def _restore(machine: Machine, terminal: Terminal, options: argparse.Namespace) 
         previous = restoring.restore(machine, places, root + copy.place, path)
     terminal.say(f"{printable(path)} is restored to its state before {when}."
                  + (f" The replaced file is kept as {printable(previous)}." if previous else ""))
+    commands = " && ".join(map(shlex.join, hooks.activation_commands(machine, path)))
+    if commands:
+        terminal.say("To put it into effect, run:")
+        terminal.line(f"    {commands}")
+    else:
+        terminal.say("To put it into effect, reload the service that reads it.")
+    if copy.why in NEEDS_REVIEW:
+        terminal.say("When you have restored all that you need, end the warning: run 'mailha sync "
+                     f"kept --all-seen' on {options.on or 'this node'}.")
 
 
 def _require_absolute(path: str) -> str:

@@ -21,8 +21,10 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import peers
-from mailha.sync.comparing import FOREIGN, WITHHELD
-from mailha.sync.kept import CONFLICT, DESCRIPTIONS, NEEDS_REVIEW, format_time
+from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
+from mailha.sync.kept import (CONFLICT, DESCRIPTIONS, NEEDS_REVIEW, REVIEW_COMMAND, format_time,
+                              review_advice)
+from mailha.sync.outdated import Outdated
 from mailha.sync.settings import SyncPlaces
 from mailha.sync.status import resource_names, resource_status
 
@@ -66,10 +68,10 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         terminal.say("No config-sync resource has run on this node or sent to it yet.")
     for status in resources:
         terminal.say()
-        _show(terminal, status, None if options.all else MAX_PATHS_SHOWN)
+        _show(machine, terminal, status, None if options.all else MAX_PATHS_SHOWN)
 
 
-def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None:
+def _show(machine: Machine, terminal: Terminal, status: dict[str, Any], limit: int | None) -> None:
     """Print the status of a resource."""
     sender, name = status["sender"], status["resource"]
     if status.get("trouble"):
@@ -83,12 +85,14 @@ def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None
         _show_receiver(terminal, name, status["received"])
     else:
         _show_sender(terminal, name, sender, limit)
+        if status["outdated"]:
+            record = Outdated(**status["outdated"])
+            terminal.warn(f"{record.describe(sender['node'])}; {record.remedy(sender['node'])}")
     _print_paths(terminal, "kept copies on this node that need review",
                  [(copy["path"], f"{DESCRIPTIONS[copy['why']]}, {format_time(copy['when'])}")
                   for copy in status["open"]], limit)
     if status["open"]:
-        terminal.say("'mailha sync kept' shows them; 'mailha sync kept --seen PATH' marks one as "
-                     "reviewed.", indent=2)
+        terminal.say(review_advice(peers.node_name(machine)), indent=2)
     for tool in status["rivals"]:
         terminal.warn(f"{tool}; two tools that copy the same file overwrite each other's changes: "
                       "remove the path from one of them")
@@ -143,8 +147,8 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], limit: i
         if peer.get("crowded"):
             terminal.warn(f"{peer['node']}: {peer['crowded']}")
         if peer["conflicts"] or peer["set_aside"]:
-            terminal.say(f"{peer['node']} keeps copies that need review: run 'mailha sync kept' "
-                         f"on {peer['node']}.", indent=2)
+            terminal.say(f"{peer['node']} keeps copies that need review: '{REVIEW_COMMAND} --on "
+                         f"{peer['node']}' lists them. {review_advice(peer['node'])}", indent=2)
     _print_paths(terminal, WITHHELD_HEADING, sorted(sender["withheld"].items()), limit)
 
 
@@ -153,7 +157,7 @@ def describe(difference: Mapping[str, str]) -> str:
     state = difference.get("known", "")
     if state == "changed":          # earlier releases use this word for CONFLICT
         state = CONFLICT
-    if state == WITHHELD:
+    if state in (WITHHELD, NEWER):
         return difference.get("reason", difference["why"])
     if state == FOREIGN:
         return f"{difference['why']}, and never replicated: remove it on the peer, or 'exclude' it"

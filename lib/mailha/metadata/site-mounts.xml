@@ -31,6 +31,9 @@ start mounts the directories that are not mounted yet. Network mounts and other 
 the machine stay visible below a directory that moves. Stale mbox lock files in /var/mail are
 removed. A directory gets the options, such as nosuid, that the list has for it.
 
+If config-sync has not just updated this node, start then gets the changes that the former active
+node has not sent. It waits at most 20 seconds for that node, and succeeds without it.
+
 monitor reads the mount table, and fails if a directory is no longer mounted.
 
 stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM

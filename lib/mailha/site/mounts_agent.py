@@ -20,6 +20,7 @@ from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable, is_at_or_below
 from mailha.services import contents
+from mailha.sync import freshness
 
 DIRECTORY = "/run/mailha/site-mounts"
 """Holds each resource's record: a file that lists the directories that its start action mounted."""
@@ -34,6 +35,9 @@ REMOUNT = ("mount", "--options-source=mtab", "-o", "remount,bind", "-o")
 """Adds options to a bind mount. /etc/fstab is ignored: it describes the mount underneath."""
 
 RETRY_INTERVAL = 0.2
+
+CATCH_UP_SHARE = 0.7
+"""The fraction of its remaining time that the start may spend on the configuration."""
 
 
 def start(call: Call, machine: Machine) -> None:
@@ -54,6 +58,20 @@ def start(call: Call, machine: Machine) -> None:
             _mount(call, machine, directory, source, site.machine)
         if options := site.mount_options.get(directory):
             machine.children.run([*REMOUNT, options, directory], timeout=call.time_left())
+    if call.in_cluster and freshness.age(machine, call.node) > freshness.MAX_AGE:
+        _catch_up(call, machine)
+
+
+def _catch_up(call: Call, machine: Machine) -> None:
+    """Get the newest configuration before any service starts. A failure never stops the mail."""
+    try:
+        result = machine.children.run(["mailha", "sync", "catch-up", call.node],
+                                      timeout=call.time_left() * CATCH_UP_SHARE)
+    except ChildFailed as error:
+        call.log.warning(f"the configuration may be out of date: {error.reason}")
+        return
+    for line in os.fsdecode(result.stdout).splitlines():
+        call.log.warning(line)
 
 
 def _mount(call: Call, machine: Machine, directory: str, source: str,
@@ -212,6 +230,9 @@ parameter, so adding a directory does not restart anything.
 start mounts the directories that are not mounted yet. Network mounts and other paths that belong to
 the machine stay visible below a directory that moves. Stale mbox lock files in /var/mail are
 removed. A directory gets the options, such as nosuid, that the list has for it.
+
+If config-sync has not just updated this node, start then gets the changes that the former active
+node has not sent. It waits at most 20 seconds for that node, and succeeds without it.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 

@@ -28,6 +28,8 @@ sending, source, replica      the sender, its local files, and one thread for ea
 link, ssh, protocol           the connection to a peer, which may run a different release
 pairing, peers                the key exchange and the list of peers
 generation                    which node may send
+catching_up, freshness        profile=site: a starting node first gets its peer's unsent changes
+outdated                      the record that a node runs with an old configuration
 receiving, installing         the receiver
 safe_paths                    file operations that do not follow symbolic links
 comparing, manifest           how the nodes differ, and the state they last agreed on
@@ -35,6 +37,7 @@ kept, restoring               the copies of overwritten and deleted files
 hooks                         the commands that run after a change
 accounts, hosts, ssh_keys     profile=site: users, passwords, /etc/hosts and SSH keys
 account_files                 the account files in /etc, and who is an administrator
+unsent_accounts               profile=site: the account changes that the peer has not acknowledged
 system_accounts               profile=site: the system accounts that the standby lacks
 exporting, ownership          profile=site: the account export; files owned by system packages
 pause                         pauses by the administrator and during package updates

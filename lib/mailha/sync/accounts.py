@@ -12,6 +12,9 @@ base are applied, so entries that were added only on this node survive.
 An entry that conflicts with this node's files, such as a user whose uid is already in use, is
 marked as pending, and every merge retries it. If this node becomes active, its export includes the
 pending entry unchanged. Otherwise the other node would take the user for deleted, and delete it.
+
+An exported change counts for the base only once the peer has acknowledged it; see
+mailha.sync.unsent_accounts.
 """
 
 from __future__ import annotations
@@ -20,16 +23,17 @@ import hashlib
 import json
 import os
 from contextlib import contextmanager, suppress
-from typing import Dict, Iterable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node import editing
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
-from mailha.sync import hosts, ssh_keys, system_accounts
+from mailha.sync import hosts, ssh_keys, system_accounts, unsent_accounts
 from mailha.sync.account_files import (FIELDS, AccountFile, administrators, is_entry, is_human,
                                        is_system, members_of, read_rows, read_sudoers, read_text)
 from mailha.sync.system_accounts import GROUPS, USERS, SystemAccount
+from mailha.sync.unsent_accounts import Tables, UnsentEntry
 
 DIRECTORY = "/var/lib/mailha-site"
 FILE = f"{DIRECTORY}/accounts"
@@ -47,8 +51,7 @@ SOURCES = (*(f"/etc/{name}" for name in FIELDS), hosts.FILE)
 """The files that an export reads."""
 
 TABLES = (*FIELDS, "members", "passwords", "hosts", "keys", "passed_on")
-Tables = Dict[str, Dict[str, str]]
-"""The replicated entries, by table and key.
+"""The tables of the replicated entries.
 
 passwd, shadow, group, gshadow: the line for each human account; group lines omit the members.
 members: the keys are "GROUP:USER".
@@ -74,6 +77,7 @@ class _Base(NamedTuple):
     known_keys: for each user, the SSH keys that came from an active node.
     exported: the keys of the system accounts that this node had as the active node. If one of them
         is missing, the administrator has deleted it, and a merge does not create it again.
+    unsent: the exported changes that the peer lacks; None if an earlier release wrote the base.
     """
 
     administrators: list[str]
@@ -82,6 +86,7 @@ class _Base(NamedTuple):
     pending: Tables
     known_keys: dict[str, list[str]]
     exported: Sequence[str] = ()
+    unsent: Sequence[UnsentEntry] | None = None
 
 
 class _Export(NamedTuple):
@@ -127,9 +132,46 @@ def export(machine: Machine, contents: Contents, keys: Mapping[str, str] | None 
         known_keys = {user: sorted({*base.known_keys.get(user, ()),
                                     *tables["keys"].get(user, "").splitlines()})
                       for user in tables["passwd"]}
+        unsent = unsent_accounts.after_export(base.unsent or (), base.tables, tables)
         _write_base(machine, _Base(base.administrators, _digest(text), tables, pending,
                                    {user: lines for user, lines in known_keys.items() if lines},
-                                   exported))
+                                   exported, unsent))
+
+
+def acknowledge(machine: Machine, digest: str) -> None:
+    """Record that the peer has the export with this digest. Raises errors.Failed."""
+    with _state_locked(machine):
+        base = _read_base(machine)
+        if base.unsent and base.digest == digest and _received(machine) is None:
+            _write_base(machine, base._replace(unsent=[]))
+
+
+def newer_files(machine: Machine) -> set[str]:
+    """Return the files with unsent changes that the peer's export lacks."""
+    with suppress(errors.Failed):           # the merge reports the error
+        unsent = _read_base(machine).unsent
+        if unsent and (received := _received(machine)):
+            return {unsent_accounts.FILES[entry.table]
+                    for entry in unsent_accounts.newer(unsent, received.tables)}
+    return set()
+
+
+def would_lose_change(machine: Machine, path: str) -> bool | None:
+    """Return True if the export in a file overrides an unsent change; None if that is unknown."""
+    with suppress(errors.Failed):           # the merge reports the error
+        unsent = _read_base(machine).unsent
+        if unsent is not None:
+            return unsent_accounts.has_conflict(
+                unsent, _parse(read_text(machine, path) or "").tables)
+    return None
+
+
+def discard_unsent(machine: Machine) -> None:
+    """Make the next merge undo this node's unsent changes. Raises errors.Failed."""
+    with _state_locked(machine):
+        base = _read_base(machine)
+        tables = unsent_accounts.with_values(base.tables, base.unsent or (), local=True)
+        _write_base(machine, base._replace(tables=tables, unsent=[]))
 
 
 def receive(machine: Machine, contents: Contents, text: str) -> list[str]:
@@ -155,6 +197,10 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
             base = base._replace(exported=[
                 account.key for account in system
                 if account.key in base.exported and account.name not in rows[account.table]])
+            missing = unsent_accounts.missing(base.unsent or (), incoming)
+            base = base._replace(
+                tables=unsent_accounts.with_values(base.tables, missing, local=False),
+                unsent=unsent_accounts.newer(base.unsent or (), incoming))
         # On the first merge, this saves who the administrators are before others are added.
         _write_base(machine, base)
         with _locked(machine, SHADOW_LOCK):
@@ -168,7 +214,7 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
         known_keys, failures = ssh_keys.install(machine, contents, homes, tables["keys"],
                                                 base.known_keys)
         _write_base(machine, _Base(base.administrators, _digest(text), tables, merger.pending,
-                                   known_keys, base.exported))
+                                   known_keys, base.exported, base.unsent))
     # Warn only about the SSH keys of administrators: only they need to log in to the standby, and
     # any other user could degrade the resource just by making ~/.ssh a symbolic link.
     admins = administrators(machine) if failures else []
@@ -177,11 +223,17 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
 
 def received_system_accounts(machine: Machine) -> list[SystemAccount]:
     """Return the system accounts in the other node's export. Raises errors.Failed."""
+    received = _received(machine)
+    return received.system if received else []
+
+
+def _received(machine: Machine) -> _Export | None:
+    """Return the contents of FILE if they come from the other node. Raises errors.Failed."""
     text = read_text(machine, FILE)
     if text is None:
-        return []
-    node, _, system = _parse(text)
-    return [] if node == _node_name(machine) else system
+        return None
+    stored = _parse(text)
+    return None if stored.node == _node_name(machine) else stored
 
 
 def can_create_system_account(machine: Machine) -> bool:
@@ -422,6 +474,8 @@ def _read_base(machine: Machine) -> _Base:
         members = json.loads(text)
         if members["format"] != FORMAT:
             raise ValueError(f"it has format {members['format']}")
+        if members.get("unsent"):
+            members["unsent"] = [UnsentEntry(*entry) for entry in members["unsent"]]
         return _Base(**{name: members[name] for name in _Base._fields if name in members})
     except (ValueError, KeyError, TypeError) as error:
         raise errors.Failed(f"cannot use {BASE}: {error}", remedy="remove it") from None

@@ -402,9 +402,9 @@ only if it is exactly the file that the active node announced; it is written to 
 the old file atomically. The old file is kept and can be recovered with 'mailha sync restore'.
 
 Each start increments a counter, the generation, which prevents a formerly active node from
-overwriting files when it comes back. That node keeps copies of the changes that it had not sent,
-and the monitor reports them. The generation is stored in a file on the shared disk (generation_dir)
-or in a cluster property.
+overwriting files when it comes back. The changes that it had not sent stay on that node, and the
+monitor reports them. If both nodes have changed a file, the active node wins, and a copy is kept.
+The generation is stored in a file on the shared disk (generation_dir) or in a cluster property.
 
 start succeeds without a peer, because the mail service must not wait. The sender compares the
 content of all files at startup and every 30 seconds, and monitor reports the result. Any problem

@@ -7,9 +7,11 @@ import os
 from typing import Mapping
 
 from mailha.agent.declaration import Call
-from mailha.cluster.cib import Cib, all_resources
+from mailha.agent.values import Paths, Words
+from mailha.cluster.cib import Cib, Resource, all_resources, boolean
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.sync.profiles import SITE
 from mailha.sync.settings import SyncSettings
 
 NONE = "none"
@@ -48,6 +50,26 @@ def settings_of(call: Call, cib: Cib | None, *, generation: int) -> SyncSettings
                         include=values["include"], exclude=values["exclude"], floating=floating,
                         peers=peers, apply_sysctl=values["apply_sysctl"],
                         in_cluster=call.in_cluster)
+
+
+def site_resource(cib: Cib) -> Resource | None:
+    """Return the config-sync resource that has profile=site, unless it is disabled."""
+    for resource in all_resources(cib):
+        if resource.agent == "ocf:mailha:config-sync" and resource.value("profile") == SITE \
+                and not resource.is_stopped:
+            return resource
+    return None
+
+
+def configured_settings(cib: Cib, resource: Resource, node: str) -> SyncSettings:
+    """Return the settings of site_resource() on a node where it is not started. Raises Invalid."""
+    include, exclude, peers = map(resource.value, ("include", "exclude", "peers"))
+    names = Words().parse(peers) if peers else [member.name for member in cib.members()]
+    return SyncSettings(resource.identifier, node, 0, profile=SITE,
+                        include=Paths(slash=True).parse(include) if include else (),
+                        exclude=Words(unique=False).parse(exclude) if exclude else (),
+                        peers=[name for name in names if name != node],
+                        apply_sysctl=bool(boolean(resource.value("apply_sysctl"))))
 
 
 def addresses(cib: Cib) -> tuple[str, ...]:

@@ -10,6 +10,10 @@ A file that contains this node's own name or address is neither deleted nor repl
 other node has no copy of it. The exception is a version that the manifest shows both nodes once had
 (the "agreed" version).
 
+An old file never replaces a newer one. If this node changed a path while it was active, and the
+sender still has the agreed version, the path is left alone and reported. If both have changed it,
+the active node wins. Only the manifest decides this, and no clock.
+
 profile=site copies all of /etc, even though each node has its own operating system installation.
 Outside the directories of the mail site's own packages, the following differences are therefore
 normal and are not reported: a path that exists only on this node, a file that this node's package
@@ -58,6 +62,12 @@ EMPTIED, TOO_MANY = "emptied", "too-many-deletions"
 WITHHELD = "withheld"
 """The problem code for a file that is left alone because it identifies this node."""
 
+NEVER = "never"
+"""The problem code for a path that this node's rules exclude."""
+
+NEWER = "newer"
+"""The problem code for a path that is left alone because this node has the newer version."""
+
 MIN_DELETION_LIMIT = 10
 """This many paths may always be deleted within DELETION_WINDOW."""
 MAX_DELETION_LIMIT = 100
@@ -65,6 +75,8 @@ MAX_DELETION_LIMIT = 100
 MAX_DELETED_FRACTION = 0.2
 """Between those two limits: the fraction of all replicated paths that may be deleted."""
 FORCE_COMMAND = "'mailha sync push --force'"
+NEWER_REASON = ("the peer changed it later, as the active node; switch over to the peer, or "
+                f"discard the change with {FORCE_COMMAND}")
 
 
 class TreeComparison:
@@ -81,6 +93,8 @@ class TreeComparison:
     problems: (code, reason) by path.
     skipped: the paths that belong to the sender's operating system and that this node ignores.
     withheld: for each path with the problem code WITHHELD, how it differs.
+    newer: the same for the problem code NEWER.
+    unshared: the paths that exist only on this node, stay, and are not unsent changes.
     """
 
     def __init__(self, machine: Machine, request: SyncRequest, state: SyncState,
@@ -97,6 +111,8 @@ class TreeComparison:
         self.equal: dict[str, str | None] = {}
         self.problems: dict[str, tuple[str, str]] = {}
         self.withheld: dict[str, str] = {}
+        self.newer: dict[str, str] = {}
+        self.unshared: set[str] = set()
         selection = with_local_rules(machine, request.selection)
         scanner = Scanner(machine, selection)
         scan = scanner.scan(request.whole)
@@ -120,7 +136,7 @@ class TreeComparison:
                     reason = (f"the receiver sends this path itself, with the resource '{name}', "
                               "so the two would overwrite each other; 'exclude' it in one of them")
             if reason or path in untouched:
-                self.problems[path] = "never", (
+                self.problems[path] = NEVER, (
                     reason or f"the receiver keeps its own file: {untouched[path]}")
             else:
                 self._compare_entry(path, entry)
@@ -131,6 +147,8 @@ class TreeComparison:
         self._protect_own_files(selection)
         self._protect_withheld(selection)
         if not request.force:
+            if state.was_sender or request.is_catch_up:
+                self._protect_newer(selection)
             self._limit_deletions()
 
     def differences(self) -> list[dict[str, str]]:
@@ -147,6 +165,8 @@ class TreeComparison:
             differences += [{"path": path, "why": why, "known": WITHHELD,
                              "reason": self.problems[path][1]}
                             for path, why in self.withheld.items()]
+            differences += [{"path": path, "why": why, "known": NEWER, "reason": NEWER_REASON}
+                            for path, why in self.newer.items()]
         return sorted(differences, key=lambda difference: difference["path"])
 
     def _may_be_system(self, path: str) -> bool:
@@ -194,8 +214,10 @@ class TreeComparison:
                 path not in self._manifest or path in self._directories_to_keep
                 or path in self._system_paths):
             self.equal[path] = None             # not deleted; it is dropped from the manifest
+            self.unshared.add(path)
             self._keep_directories_of([path])
         elif state == FOREIGN:
+            self.unshared.add(path)
             self.foreign.append(path)
         else:
             self.local_state[path] = state
@@ -245,12 +267,60 @@ class TreeComparison:
         self.gone = [path for path in self.gone if path not in spared]
         self.foreign = [path for path in self.foreign if path not in spared]
 
+    def _protect_newer(self, selection: Selection) -> None:
+        """Report a problem instead of undoing a change that the sender has never got."""
+        if self._request.is_catch_up:
+            # This node is becoming the active node, so it also wins if both have changed a path.
+            newer = set(filter(self._is_changed_here, (*self.changed, *self.gone)))
+        else:
+            newer = self._unsent_changes() | self._unsent_new_paths(selection)
+        newer.discard(accounts.FILE)            # the merge decides for each account
+        # The sender's own changes need their directories.
+        for path in set(ancestors(self.changed.keys() - newer)):
+            if path not in self.present or self.present[path].kind != DIRECTORY:
+                newer.discard(path)
+        for path in sorted(newer):
+            if self.changed.pop(path, None):
+                self.newer[path] = DIFFERS if path in self.present else ONLY_HERE
+            else:
+                self.newer[path] = ONLY_THERE
+            self.problems[path] = NEWER, NEWER_REASON
+        spared = {*newer, *ancestors(newer)}
+        self.gone = [path for path in self.gone if path not in spared]
+        self.unshared -= newer
+
+    def _unsent_changes(self) -> set[str]:
+        """Return the replicated paths that only this node has changed or deleted."""
+        unsent = {path for path, entry in self.changed.items() if self._is_changed_here(path)
+                  and entry.fingerprint in self._manifest.fingerprints(path)}
+        deleted = unsent - self.present.keys()
+        # A mass deletion may be the accident that has caused the failover, so it is undone.
+        return unsent - deleted if _is_too_many(len(deleted), len(self._manifest)) else unsent
+
+    def _unsent_new_paths(self, selection: Selection) -> set[str]:
+        """Return the paths that this node has created, except its own and its packages' files."""
+        created = set(filter(self._is_new, self.unshared))
+        if created:
+            own = own_files.find(self._machine, selection)
+            created -= {*own, *ancestors(own), *self._system_paths}
+        return created | {path for path in self.gone if path not in self._manifest}
+
+    def _is_changed_here(self, path: str) -> bool:
+        """Return True if this node has changed, created or deleted a path."""
+        present, agreed = self.present.get(path), self._manifest.fingerprints(path)
+        return present.fingerprint not in agreed if present else bool(agreed)
+
+    def _is_new(self, path: str) -> bool:
+        """Return True if a local path is known to have appeared since the last comparison."""
+        unshared = self._manifest.unshared
+        return unshared is not None and path not in unshared and path not in self._manifest
+
     def _local_state(self, path: str, present: SyncEntry) -> str:
         """Classify the local version of a file: AGREED, FOREIGN, UNSENT or CONFLICT."""
         fingerprints = self._manifest.fingerprints(path)
         if present.fingerprint in fingerprints:
             return AGREED
-        if fingerprints and self._state.was_sender:
+        if self._state.was_sender and (fingerprints or self._is_new(path)):
             return UNSENT
         if self._may_be_system(path) or (self._request.selection.site and path == accounts.FILE):
             return AGREED if fingerprints else FOREIGN
@@ -271,8 +341,7 @@ class TreeComparison:
                 self.lost.append(path)
         already_deleted = manifest.recently_deleted()
         recent, total = already_deleted + len(self.lost), already_deleted + len(manifest)
-        if self.lost and recent > MIN_DELETION_LIMIT and (recent > MAX_DELETION_LIMIT
-                                                          or recent > MAX_DELETED_FRACTION * total):
+        if self.lost and _is_too_many(recent, total):
             reason = (f"{recent} of {total} paths would be deleted within {DELETION_WINDOW:g} s; "
                       f"if that is intended, run {FORCE_COMMAND}")
             self.problems.update((path, (TOO_MANY, reason)) for path in gone)
@@ -288,6 +357,12 @@ class TreeComparison:
                 self.problems.update((path, (EMPTIED, reason)) for path in gone
                                      if path == root or path.startswith(prefix))
         self.gone = [path for path in self.gone if path not in self.problems]
+
+
+def _is_too_many(deleted: int, total: int) -> bool:
+    """Return True if so many deletions need the administrator's confirmation."""
+    return deleted > MIN_DELETION_LIMIT and (deleted > MAX_DELETION_LIMIT
+                                             or deleted > MAX_DELETED_FRACTION * total)
 
 
 def _local_senders(machine: Machine, resource: str) -> dict[str, Selection]:

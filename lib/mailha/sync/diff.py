@@ -16,7 +16,7 @@ from mailha.cluster import cib
 from mailha.common.errors import printable
 from mailha.node.machine import Machine
 from mailha.sync import cluster, node_identity, own_files, peers, restoring
-from mailha.sync.comparing import DIFFERS, FOREIGN, ONLY_HERE, ONLY_THERE, WITHHELD
+from mailha.sync.comparing import DIFFERS, FOREIGN, NEWER, ONLY_HERE, ONLY_THERE, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest
 from mailha.sync.scanning import DIRECTORY, FILE, Scanner, SyncEntry
 from mailha.sync.selection import select
@@ -101,10 +101,10 @@ def preview_settings(machine: Machine, resource: str, profile: str, include: str
 def planned_action(difference: Mapping[str, str]) -> str:
     """Return what starting the resource would do to a path on a peer.
 
-    The result is "created", "replaced", "deleted", "left alone" or "withheld".
+    The result is "created", "replaced", "deleted", "left alone", "withheld" or "newer".
     """
-    if difference["known"] == WITHHELD:
-        return "withheld"
+    if difference["known"] in (WITHHELD, NEWER):
+        return difference["known"]
     if difference["why"] != ONLY_THERE:
         return "created" if difference["why"] == ONLY_HERE else "replaced"
     return "left alone" if difference["known"] == FOREIGN else "deleted"

@@ -51,6 +51,11 @@ class AccountExporter:
             keys = json.loads(machine.children.bounded(read_keys, timeout=KEYS_TIMEOUT))
         self._export(keys, may_merge=True)
 
+    def acknowledge(self, digest: str) -> None:
+        """Record that the peer has the export with this digest. Raises errors.Failed."""
+        with self._lock:
+            accounts.acknowledge(self._machine, digest)
+
     def _export(self, keys: Mapping[str, str], *, may_merge: bool) -> None:
         with self._lock:
             self._signature = self._current_signature()

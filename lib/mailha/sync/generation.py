@@ -21,6 +21,7 @@ import time
 from contextlib import contextmanager
 from typing import Iterator
 
+from mailha.cluster.cib import Cib, Resource, only_value, property_values
 from mailha.common import errors
 from mailha.node import files
 from mailha.node.commands import ChildFailed
@@ -51,16 +52,14 @@ def increment_in_file(machine: Machine, directory: str, resource: str, node: str
     own the directory. A child process does the I/O, because the disk may hang. Raises
     errors.Failed.
     """
-    path = f"{directory.rstrip('/')}/{NAME}-{resource}"
+    path = _path(directory, resource)
     full_path = machine.root + path
 
     def increment() -> bytes:
         """Return the new generation, or b"" if the file is damaged."""
         number, size = 1, 0
         if os.path.lexists(full_path):
-            with open(os.open(full_path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK),
-                      "rb") as file:
-                content = file.read(LARGEST)
+            content = _read(full_path)
             match = _CONTENT.fullmatch(content)
             if match is None:
                 return b""
@@ -112,6 +111,30 @@ def increment_in_cluster(machine: Machine, resource: str, minimum: int, timeout:
     return number
 
 
+def newest(machine: Machine, cib: Cib, resource: Resource, timeout: float) -> int:
+    """Return the generation of a resource's last start on any node; 0 if it cannot be read."""
+    directory = resource.value("generation_dir")
+    if not directory:
+        value = only_value(property_values(cib, f"{PROPERTY}-{resource.identifier}"))
+        return int(value) if value.isdecimal() else 0
+    full_path = machine.root + _path(directory, resource.identifier)
+    try:
+        content = machine.children.bounded(lambda: _read(full_path), timeout=timeout)
+    except ChildFailed:
+        return 0
+    match = _CONTENT.fullmatch(content)
+    return int(match[1]) if match else 0
+
+
+def _path(directory: str, resource: str) -> str:
+    return f"{directory.rstrip('/')}/{NAME}-{resource}"
+
+
+def _read(full_path: str) -> bytes:
+    with open(os.open(full_path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        return file.read(LARGEST)
+
+
 class StateDamaged(errors.Failed):
     """The state file is damaged, so the newest generation is unknown."""
 
@@ -149,7 +172,7 @@ class SyncState:
     generation: the newest generation seen.
     node: the node that sent with that generation.
     session: the number of the newest connection.
-    was_sender: True if this node was the last sender.
+    was_sender: True if this node was the last sender, or still has changes from that time.
     complete: True if this node, as the sender, has sent all files at least once. In that case, a
         file that is not in the manifest is an unsent change.
     Raises StateDamaged if the file is damaged, or errors.Failed if it cannot be read.

@@ -186,6 +186,16 @@ def run_on_sender(machine: Machine, settings: SyncSettings, timeout: float) -> d
                        timeout=timeout)
 
 
+def activation_commands(machine: Machine, path: str) -> list[tuple[str, ...]]:
+    """Return the known commands that put a changed file into effect on the active node."""
+    commands: list[tuple[str, ...]] = []
+    if path.startswith(_UNIT_DIRECTORIES):
+        commands.append(("systemctl", "daemon-reload"))
+    for builder in TABLE_BUILDERS:
+        commands += builder.activation_commands(machine, path)
+    return commands
+
+
 def _rank(name: str) -> tuple[int, str]:
     """Return the sort key of a hook: system hooks first, then tables, then reloads."""
     if name in (ACCOUNTS, APPARMOR, DAEMON_RELOAD, SYSCTL):

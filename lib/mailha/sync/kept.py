@@ -43,6 +43,9 @@ DESCRIPTIONS = {REPLACED: "replaced", DELETED: "deleted",
                            "back"}
 """The text for each reason. It describes a copy, or a file that still differs."""
 
+REVIEW_COMMAND = "mailha sync kept --open"
+"""Lists the copies that need review, and the commands that end the warning."""
+
 MAX_PER_PATH = 10
 MAX_UNREVIEWED_PER_PATH = 100
 """The maximum number of copies per path that await review. The newest are kept."""
@@ -216,6 +219,13 @@ class KeptCopies:
                     continue
                 yield KeptCopy(f"{folder}/{match['name']}", match["when"], match["why"], place,
                                size)
+
+
+def review_advice(node: str) -> str:
+    """Return how to end the warning about the copies that a node keeps."""
+    return (f"To use a copy, run 'mailha sync restore PATH --on {node}' on the active node; add "
+            f"'--to FILE' to only read it. Then run 'mailha sync kept --all-seen' on {node}, which "
+            "ends the warning.")
 
 
 def format_time(when: str) -> str:

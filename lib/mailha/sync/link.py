@@ -14,6 +14,7 @@ compare  report how it differs from a SyncRequest that comes without files; if t
 hooks    run the commands that are pending after a change, such as postmap or a reload
 kept     list its copies of overwritten and deleted files
 fetch    send one file back through rsync
+unsent   send the changes that it had not sent as the active node; see mailha.sync.catching_up
 =======  ==========================================================================================
 """
 
@@ -26,7 +27,7 @@ import os
 import re
 import shlex
 import shutil
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Container, Iterable, Mapping
 
 from mailha.common import errors
@@ -81,7 +82,8 @@ class SyncRequest:
     sysctl: True to load changed kernel settings.
     needed: files that are not sent, but that the service may need in order to start. The peer
         reports which of them it lacks.
-    force: True to ignore the limits on deletions.
+    force: True to ignore the limits on deletions, and to replace the peer's newer files.
+    is_catch_up: True if the peer has asked for these files, because the mail is starting there.
     """
 
     resource: str
@@ -98,10 +100,14 @@ class SyncRequest:
     whole: frozenset[str] = frozenset()
     entries: dict[str, SyncEntry] = field(default_factory=dict)
     unknown: frozenset[str] = frozenset()
+    is_catch_up: bool = False
 
     def to_message(self) -> dict[str, Any]:
         """Return the request as a JSON object."""
-        return {**vars(self), "selection": self.selection.to_message(),
+        members = dict(vars(self))
+        if not self.is_catch_up:
+            del members["is_catch_up"]      # release 0.2.0 refuses unknown members
+        return {**members, "selection": self.selection.to_message(),
                 "whole": sorted(self.whole), "unknown": sorted(self.unknown),
                 "entries": [entry._asdict() for entry in self.entries.values()]}
 
@@ -148,6 +154,15 @@ class SyncRequest:
         return (EVERYTHING in self.whole or within(self.whole, path)) \
             and not within(self.unknown, path)
 
+    def fingerprints(self, known: Iterable[str], failed: Container[str]) -> dict[str, str | None]:
+        """Return the versions that the peer has after this request; None for a deleted path.
+
+        known: the paths in the manifest. failed: the paths that the peer has not changed.
+        """
+        synced: dict[str, str | None] = dict.fromkeys(filter(self.covers, known))
+        synced.update((path, entry.fingerprint) for path, entry in self.entries.items())
+        return {path: fingerprint for path, fingerprint in synced.items() if path not in failed}
+
 
 def within(paths: Container[str], path: str) -> bool:
     """Return True if a path or one of its parent directories is in `paths`."""
@@ -185,6 +200,17 @@ class PeerLink:
         """
         return self.query("compare", request.resource, request.to_message(), request.answer_members,
                           timeout)
+
+    def reconcile(self, places: SyncPlaces, request: SyncRequest, timeout: float) -> dict[str, Any]:
+        """Ask the peer which files it needs, send them, and return its last reply.
+
+        Raises the same errors as query().
+        """
+        answer = self.compare(request, timeout)
+        if not answer["wanted"]:
+            return answer
+        return self.send(places, replace(request, session=answer["session"]), answer["wanted"],
+                         timeout)
 
     def query(self, verb: str, resource: str, message: Mapping[str, Any], members: Members,
               timeout: float) -> dict[str, Any]:

@@ -43,6 +43,8 @@ class Manifest:
     """The replicated paths, each with its valid fingerprints.
 
     hooks: the commands that are pending after the installed changes.
+    unshared: the paths that only this node had at the last comparison, such as files of its
+        operating system. Any other path that is not replicated is new. None if they are unknown.
     """
 
     def __init__(self, machine: Machine, places: SyncPlaces) -> None:
@@ -52,6 +54,7 @@ class Manifest:
         self._fingerprints: dict[str, tuple[str, ...]] = {}
         self._deleted: list[float] = []
         self.hooks: set[str] = set()
+        self.unshared: set[str] | None = None
         try:
             content = machine.files.read(self._path, LARGEST)
         except FileNotFoundError:
@@ -120,6 +123,16 @@ class Manifest:
                 *self._deleted, *[self._machine.clock.wall()] * deleted]
             self._write()
 
+    def set_unshared(self, paths: set[str], *, is_complete: bool) -> None:
+        """Record all paths that only this node has, or some more. Raises errors.Failed."""
+        if not is_complete:
+            if self.unshared is None:
+                return
+            paths = paths | self.unshared
+        if paths != self.unshared:
+            self.unshared = paths
+            self._write()
+
     def _write(self) -> None:
         agreed = {path: fingerprints[0]
                   for path, fingerprints in self._fingerprints.items() if len(fingerprints) == 1}
@@ -129,6 +142,8 @@ class Manifest:
                 for path, fingerprints in self._fingerprints.items()
                 if len(fingerprints) > 1 for fingerprint in fingerprints),
             {"hooks": sorted(self.hooks), "deleted": self._deleted}]
+        if self.unshared is not None:
+            records.append({"unshared": sorted(self.unshared)})
         bodies = (json.dumps(record, separators=(",", ":")).encode("ascii") for record in records)
         self._machine.files.write_atomic(self._path, b"".join(
             b"%08x %s\n" % (zlib.crc32(body), body) for body in bodies), 0o600)
@@ -149,6 +164,8 @@ class Manifest:
         for path in record.get("deleting", ()):
             if path in self._fingerprints:
                 self._fingerprints[path] = (_NOTHING,)
+        if "unshared" in record:
+            self.unshared = set(record["unshared"])
         self.hooks |= set(record.get("hooks", ()))
         self._deleted += record.get("deleted", ())
         for path, fingerprint in record.get("agreed", {}).items():

@@ -48,6 +48,10 @@ class TableBuilder:
         """
         raise NotImplementedError
 
+    def activation_commands(self, machine: Machine, path: str) -> list[tuple[str, ...]]:
+        """Return the commands that make the running program use a changed file."""
+        raise NotImplementedError
+
 
 class ConfigurationProfile(NamedTuple):
     """The configuration of a product, which must be identical on all nodes.

@@ -75,6 +75,8 @@ missing: the files in the request's "needed" that the receiver lacks.
 HOOKS: Members = {"hooks": dict}
 COPIES: Members = {"copies": [{"path": str, "when": str, "why": str, "place": str, "size": int}]}
 FETCHED: Members = {"code": int}
+UNSENT_REQUEST: Members = {"node": str, "peer": str, "generation": int, "session": int}
+"""The request of a starting node: both names, and the session in which the peer may send."""
 _REFUSED: Members = {"refused": str, "reason": str, "remedy": str}
 _ERROR: Members = {"error": str, "remedy": str}
 
@@ -122,7 +124,7 @@ def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
     for name, kind in expected.items():
         if name in OPTIONAL_LISTS:
             answer.setdefault(name, [])
-        if not _has_type(answer.get(name), kind):
+        if not has_type(answer.get(name), kind):
             raise _not_understood(node, release, f"has no valid '{name}'")
     if expected is _REFUSED:
         raise Refused(answer["reason"], code=answer["refused"], remedy=answer["remedy"])
@@ -165,10 +167,11 @@ def _releases(node: str, release: str) -> str:
             f"{mailha.__version__}")
 
 
-def _has_type(value: Any, kind: Any) -> bool:
+def has_type(value: Any, kind: Any) -> bool:
+    """Return True if a JSON value has a type; see Members."""
     if isinstance(kind, list):
-        return isinstance(value, list) and all(_has_type(item, kind[0]) for item in value)
+        return isinstance(value, list) and all(has_type(item, kind[0]) for item in value)
     if isinstance(kind, dict):
         return isinstance(value, dict) and all(
-            _has_type(value.get(name), inner) for name, inner in kind.items())
+            has_type(value.get(name), inner) for name, inner in kind.items())
     return isinstance(value, kind)

@@ -27,12 +27,12 @@ from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import accounts, pause, protocol, ssh
-from mailha.sync.comparing import TreeComparison
+from mailha.sync import accounts, catching_up, freshness, outdated, pause, protocol, ssh
+from mailha.sync.comparing import AGREED, NEWER, NEWER_REASON, TreeComparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import ACCOUNTS, Hooks, run_pending
 from mailha.sync.installing import Installation
-from mailha.sync.kept import CONFLICT, NEEDS_REVIEW, KeptCopies
+from mailha.sync.kept import CONFLICT, NEEDS_REVIEW, UNSENT, KeptCopies
 from mailha.sync.link import SyncRequest, request_file, require_rsync
 from mailha.sync.manifest import Manifest
 from mailha.sync.protocol import COMMAND_PREFIX, Refused
@@ -101,7 +101,7 @@ def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
     if verb in ("carry", "fetch") and len(arguments) > 1:
         return (_receive_files if verb == "carry" else _fetch)(
             machine, SyncPlaces(resource), *arguments)
-    if verb not in ("kept", "hooks", "compare"):
+    if verb not in ("kept", "hooks", "compare", "unsent"):
         raise invalid
     try:
         message = dict(json.loads(sys.stdin.buffer.read(MAX_REQUEST_SIZE)))
@@ -110,6 +110,11 @@ def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
     if verb == "kept":
         copies = KeptCopies(machine, SyncPlaces(resource)).listing(str(message.get("path", "")))
         return {"copies": [copy._asdict() for copy in copies[:MAX_LISTED_COPIES]]}
+    if verb == "unsent":
+        if not protocol.has_type(message, protocol.UNSENT_REQUEST):
+            raise invalid
+        catching_up.send_unsent(machine, SyncPlaces(resource), message)
+        return {}
     request = SyncRequest.from_message(message)
     if verb == "hooks":
         return {"hooks": run_pending(machine, resource, request.selection, request.services,
@@ -190,12 +195,24 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
             state.admit(request.generation, request.node)
         manifest, kept = Manifest(machine, places), KeptCopies(machine, places)
         comparison = TreeComparison(machine, request, state, manifest)
+        if state.was_sender and staging and accounts.FILE in comparison.changed:
+            _classify_accounts(machine, request, comparison, staging)
         installation = Installation(machine, request, comparison, manifest, kept, staging)
         installation.run(Hooks(machine, request.selection, manifest, request.services,
                                sysctl=request.sysctl))
         if request.selection.site and EVERYTHING in request.whole \
                 and accounts.can_create_system_account(machine):
             manifest.expect({}, {}, [ACCOUNTS])
+        if not request.is_catch_up:
+            manifest.set_unshared(comparison.unshared, is_complete=EVERYTHING in request.whole)
+        if EVERYTHING in request.whole and not installation.wanted and not request.is_catch_up:
+            if request.selection.site and state.was_sender:
+                installation.problems.update(_newer_accounts(machine, request, manifest))
+            if installation.problems.keys() <= comparison.withheld.keys():
+                state.reconciled()
+            outdated.mark_current(machine, places)
+            if request.selection.site:
+                freshness.record_comparison(machine)
         answer = {"session": state.session, "differing": comparison.differences(),
                   "wanted": installation.wanted, "due": sorted(manifest.hooks),
                   "problems": [{"path": path, "code": code, "reason": reason}
@@ -203,9 +220,6 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
         if comparison.skipped:
             answer["skipped"] = sorted(comparison.skipped)
         if EVERYTHING in request.whole:
-            if not installation.wanted \
-                    and installation.problems.keys() <= comparison.withheld.keys():
-                state.reconciled()
             copies = kept.listing()
             unreviewed = [copy for copy in copies if copy.why in NEEDS_REVIEW]
             conflicts = sum(copy.why == CONFLICT for copy in unreviewed)
@@ -215,6 +229,29 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
                 crowded=kept.expire(copies), missing=[
                     path for path in request.needed if not os.path.lexists(machine.root + path)])
     return answer
+
+
+def _classify_accounts(machine: Machine, request: SyncRequest, comparison: TreeComparison,
+                       staging: str) -> None:
+    """Treat a new export as a conflict only if both nodes have changed the same entry."""
+    is_lost = accounts.would_lose_change(machine,
+                                         staging.removeprefix(machine.root) + accounts.FILE)
+    if is_lost is not None:
+        comparison.local_state[accounts.FILE] = UNSENT if is_lost else AGREED
+    if request.is_catch_up and comparison.local_state[accounts.FILE] == UNSENT:
+        del comparison.changed[accounts.FILE]
+        comparison.problems[accounts.FILE] = NEWER, NEWER_REASON
+
+
+def _newer_accounts(machine: Machine, request: SyncRequest, manifest: Manifest
+                    ) -> dict[str, tuple[str, str]]:
+    """Return a problem for each account file with unsent changes, or discard them if forced."""
+    paths = accounts.newer_files(machine)
+    if paths and request.force:
+        manifest.expect({}, {}, [ACCOUNTS])
+        accounts.discard_unsent(machine)
+        return {}
+    return dict.fromkeys(sorted(paths), (NEWER, NEWER_REASON))
 
 
 def _admit(machine: Machine, places: SyncPlaces, request: SyncRequest) -> None:

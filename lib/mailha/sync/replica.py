@@ -11,12 +11,11 @@ from __future__ import annotations
 
 import threading
 import time
-from dataclasses import replace
 from typing import Any, Collection, Mapping
 
 from mailha.agent import internal_error
 from mailha.common import errors
-from mailha.sync.comparing import FOREIGN, WITHHELD
+from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest, require_rsync
 from mailha.sync.peers import Peer
 from mailha.sync.protocol import HOOKS, PeerFailed, Refused
@@ -107,7 +106,7 @@ class Replica(threading.Thread):
     def compare(self, timeout: float, *, force: bool = False) -> None:
         """Run a full comparison now, send the differences, and wait for success or failure.
 
-        force: ignore the limits on deletions.
+        force: ignore the limits on deletions, and replace the peer's newer files.
         Raises errors.Failed after `timeout` seconds.
         """
         with self._changed:
@@ -161,6 +160,10 @@ class Replica(threading.Thread):
     def unsent(self) -> list[str]:
         """Return the sorted paths that the peer has not acknowledged."""
         return sorted({path for path, _ in self._changes()} - {EVERYTHING})
+
+    def newer(self) -> list[str]:
+        """Return the sorted paths that the peer keeps, because its version is the newer one."""
+        return sorted(path for path, (code, _) in self.problems.items() if code == NEWER)
 
     def age(self) -> float:
         """Return the age of the oldest unacknowledged change, in seconds."""
@@ -230,11 +233,10 @@ class Replica(threading.Thread):
         if compare:
             require_rsync()
             request.force, self._force = self._force, False
-            answer = self._link.compare(request, ANSWER_TIMEOUT)
-            request, paths = replace(request, session=answer["session"]), answer["wanted"]
-        if paths:
+            answer = self._link.reconcile(places, request, ANSWER_TIMEOUT)
+        elif paths:
             answer = self._link.send(places, request, paths, ANSWER_TIMEOUT)
-        elif not compare:
+        else:
             answer = self._link.compare(request, ANSWER_TIMEOUT)
         self._process_reply(request, answer)
 
@@ -249,6 +251,7 @@ class Replica(threading.Thread):
         self._source.agree(self.node, request, {*problems, *answer["wanted"], *skipped}, skipped)
         self.problems = {**self._undecided_problems(request), **problems}
         if EVERYTHING in request.whole:
+            self._source.record_newer(self.node, self.newer())
             self.conflicts, self.set_aside = answer["conflicts"], answer["unsent"]
             self.waiting = answer["waiting"]
             self.crowded, self.missing = answer["crowded"], answer["missing"]

@@ -15,8 +15,9 @@ from typing import Any, Iterable, Mapping
 import mailha
 from mailha.common import errors
 from mailha.sync.cluster import set_attributes
-from mailha.sync.comparing import WITHHELD
+from mailha.sync.comparing import NEWER, WITHHELD
 from mailha.sync.control import Handler
+from mailha.sync.kept import REVIEW_COMMAND
 from mailha.sync.replica import IN_STEP, UNREACHABLE, Replica
 from mailha.sync.source import SyncSource
 
@@ -77,7 +78,7 @@ class SyncReport:
                 for name, error in self.unpaired.items())]}
 
     def verdict(self) -> tuple[int, str]:
-        """Return the monitor's exit code and reason."""
+        """Return an exit code, and the reasons why a peer may be unfit to take over."""
         source = self._source
         messages: list[str] = []
         if not self.replicas and not self.unpaired:
@@ -129,9 +130,11 @@ class SyncReport:
                 f"{node} lacks {path}{f' (used by {referrer})' if referrer else ''}, which is not "
                 f"sent: {self._source.not_sent.get(path)}; copy it, or add it to 'include'"
                 + (f"; {len(others)} more files are missing" if others else ""))
-        for code, reason in list(replica.problems.values())[:1]:
+        problems = {path: problem for path, problem in replica.problems.items()
+                    if problem[0] != NEWER}
+        for code, reason in list(problems.values())[:1]:
             verb = "keeps" if code == WITHHELD else "cannot install"
-            messages.append(f"{node} {verb} {_format_paths(replica.problems, 1)}: {reason}")
+            messages.append(f"{node} {verb} {_format_paths(problems, 1)}: {reason}")
         if replica.differing:
             extra = [difference["path"] for difference in replica.differing]
             messages.append(f"only on {node}: {_format_paths(extra)}; remove or 'exclude' it")
@@ -142,7 +145,7 @@ class SyncReport:
             # A peer with an earlier release reports only the number of copies, without their paths.
             path_list = f": {_format_paths(replica.waiting)}" if replica.waiting else ""
             messages.append(f"{node} keeps copies of locally changed files{path_list}; run "
-                            f"'mailha sync kept' on {node}")
+                            f"'{REVIEW_COMMAND}' on {node}")
         return messages
 
     def _monitor(self, request: Mapping[str, Any]) -> str:
@@ -159,6 +162,11 @@ class SyncReport:
             else:
                 replica.wait_for_first_attempt(remaining)
         code, reason = self.verdict()
+        for replica in self.replicas:
+            if paths := replica.newer():
+                advice = (f"{replica.node} has later changes to {_format_paths(paths, 1)}; see "
+                          "'mailha sync status'")
+                code, reason = errors.DEGRADED, "; ".join(filter(None, (advice, reason)))
         if self._source.settings.in_cluster:
             set_attributes(self._source.machine, self._source.places.resource, self._attributes(),
                            self._shown)

@@ -17,10 +17,10 @@ from mailha.common import errors
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 from mailha.node.systemd import notify, watchdog_interval
-from mailha.sync import peers
+from mailha.sync import freshness, peers
 from mailha.sync.control import ControlServer
 from mailha.sync.replica import Replica
-from mailha.sync.reporting import SyncReport
+from mailha.sync.reporting import LAG_THRESHOLD, SyncReport
 from mailha.sync.settings import SyncPlaces
 from mailha.sync.source import SyncSource
 
@@ -72,6 +72,7 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         server = ControlServer(machine.root + source.places.control, report.handlers())
         notify("READY=1")
         next_keepalive = 0.0
+        announced: dict[str, bool] = {}
         while not stopping:
             # Feed systemd's watchdog only when due, not in every pass: each message wakes systemd.
             if time.monotonic() >= next_keepalive:
@@ -83,6 +84,10 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
             source.export_accounts()
             source.drain()
             for replica in report.replicas:
+                is_behind = replica.age() > (0.0 if replica.trouble else LAG_THRESHOLD)
+                if announced.get(replica.node) != is_behind:
+                    announced[replica.node] = is_behind
+                    _announce(source, replica, is_behind=is_behind)
                 if replica.replaced:
                     # The peer runs a newer sender, so this one was left over by a stop action that
                     # was killed. Exit, because this node receives nothing while it runs a sender.
@@ -138,7 +143,15 @@ def _flush(source: SyncSource, report: SyncReport) -> None:
         if paths:
             print(f"WARNING: {len(paths)} changes were not sent to {replica.node}, such as "
                   f"{', '.join(paths[:5])}", file=sys.stderr)
+        if paths or replica.problems or not replica.connected:
+            _announce(source, replica, is_behind=True)
         replica.stop()
+
+
+def _announce(source: SyncSource, replica: Replica, *, is_behind: bool) -> None:
+    """Tell a peer whether it must ask for changes before it starts the site."""
+    if source.settings.in_cluster and source.selection.site:
+        freshness.announce(source.machine, replica.node, is_behind=is_behind)
 
 
 def _lock(machine: Machine, places: SyncPlaces) -> FileLock:

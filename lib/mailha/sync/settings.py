@@ -39,6 +39,7 @@ class SyncPlaces:
     kept: the directory for the copies that are kept of overwritten and deleted files.
     lock: must be held to change the state, the manifest or the kept copies.
     addresses: records the fixed addresses that this node had when it was last the sender.
+    outdated: see mailha.sync.outdated.
     settings: see SyncSettings.
     sender_lock: held while a sender is running.
     control: the sender's control socket.
@@ -55,6 +56,7 @@ class SyncPlaces:
         self.manifest = self.state_directory + "/manifest"
         self.kept = self.state_directory + "/kept"
         self.addresses = self.state_directory + "/addresses"
+        self.outdated = self.state_directory + "/outdated"
         self.lock = self.state_directory + "/lock"
         self.settings = self.run_directory + "/settings"
         self.sender_lock = self.run_directory + "/sender.lock"
@@ -71,6 +73,11 @@ class SyncPlaces:
         """Create the persistent directories with mode 0700. Raises errors.Failed."""
         for directory in (STATE_DIRECTORY, self.state_directory, self.kept):
             machine.files.make_directory(directory, 0o700)
+
+    def make_run_directory(self, machine: Machine) -> None:
+        """Create the directory that a node needs in order to send. Raises errors.Failed."""
+        machine.files.make_directory(RUN_DIRECTORY, 0o755)
+        machine.files.make_directory(self.run_directory, 0o700)
 
 
 @dataclass
@@ -102,8 +109,7 @@ class SyncSettings:
     def write(self, machine: Machine) -> None:
         """Write the settings file for the sender. Raises errors.Failed."""
         places = SyncPlaces(self.resource)
-        machine.files.make_directory(RUN_DIRECTORY, 0o755)
-        machine.files.make_directory(places.run_directory, 0o700)
+        places.make_run_directory(machine)
         machine.files.write_atomic(places.settings, json.dumps(
             {"format": FORMAT, **vars(self)}, indent=1).encode() + b"\n", 0o600)
 

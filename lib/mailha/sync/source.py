@@ -9,7 +9,8 @@ from typing import Callable, Collection, Iterable
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.sync import node_identity, own_files, pause, selection, settings, withheld
+from mailha.sync import (accounts, freshness, node_identity, outdated, own_files, pause, selection,
+                         settings, withheld)
 from mailha.sync.exporting import AccountExporter
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.inotify import DirectoryWatcher
@@ -57,7 +58,10 @@ class SyncSource:
         self._agreed: dict[str, dict[str, str | None]] = {}
         self._fully_synced_peers: set[str] = set()
         self._exporter = AccountExporter(machine)
+        self._last_current = outdated.last_current(machine, self.places)
         self._select(self.settings)
+        if self.selection.site:
+            machine.files.remove(freshness.STAMP)
         self.export_accounts()
 
     @property
@@ -155,19 +159,33 @@ class SyncSource:
             try:
                 with locked(self.machine, self.places):
                     manifest = Manifest(self.machine, self.places)
-                    synced: dict[str, str | None] = {
-                        path: None for path in manifest.paths()
-                        if request.covers(path) or path in self.withheld}
-                    synced.update((path, entry.fingerprint)
-                                  for path, entry in request.entries.items())
-                    manifest.agree(self._agreed_by_all(node, {
-                        path: fingerprint
-                        for path, fingerprint in synced.items() if path not in failed}))
+                    synced = self._agreed_by_all(node, {
+                        **dict.fromkeys(self.withheld.keys() - failed),
+                        **request.fingerprints(manifest.paths(), failed)})
+                    manifest.agree(synced)
+                    manifest.set_unshared(set(skipped), is_complete=EVERYTHING in request.whole)
                     if EVERYTHING in request.whole and failed.issubset(skipped):
                         self._fully_synced_peers.add(node)
                         if self._fully_synced_peers >= self.listeners.keys():
                             SyncState(self.machine, self.places).sent_everything()
+                if synced.get(accounts.FILE):
+                    self._exporter.acknowledge(request.entries[accounts.FILE].digest)
                 self._record_error = ""
+            except errors.MailhaError as error:
+                self._record_error = str(error)
+
+    def record_newer(self, node: str, paths: list[str]) -> None:
+        """Record which paths a full comparison has found to be newer on a peer."""
+        with self._manifest_lock:
+            record = outdated.read(self.machine, self.places)
+            if record and record.peer != node and record.peer in self.listeners:
+                return
+            try:
+                if paths:
+                    outdated.write(self.machine, self.places, outdated.Outdated(
+                        node, self._last_current, paths=paths[:outdated.MAX_PATHS]))
+                else:
+                    outdated.mark_current(self.machine, self.places)
             except errors.MailhaError as error:
                 self._record_error = str(error)
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import glob
 import re
+from dataclasses import asdict
 from typing import Any
 
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.mounts import overlap
-from mailha.sync import control, settings
+from mailha.sync import control, outdated, settings
 from mailha.sync.control import NoSender
 from mailha.sync.generation import SyncState
 from mailha.sync.kept import NEEDS_REVIEW, KeptCopies
@@ -54,6 +55,8 @@ def resource_status(machine: Machine, places: SyncPlaces) -> dict[str, Any]:
         status["received"] = {"error": str(error)}
     # The pause is stored in a file, so it is known even if the sender does not respond.
     status["paused"] = (status["sender"] or {}).get("paused") or Pause(machine, places).reason()
+    record = outdated.read(machine, places)
+    status["outdated"] = asdict(record) if record else None
     copies = KeptCopies(machine, places).listing()
     status["kept"] = len(copies)
     status["open"] = [{"path": copy.path, "when": copy.when, "why": copy.why, "place": copy.place}

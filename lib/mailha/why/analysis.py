@@ -104,8 +104,11 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
     else:
         all_incidents = shown = finder.since(series, since)
     last = all_incidents[-1] if all_incidents else None
-    return IncidentReport(series, shown, all_incidents,
-                          list(incident_text.open_items(series[-1], fencing_events, last)),
+    open_items = list(incident_text.open_items(series[-1], fencing_events, last))
+    for node, files in records:
+        if message := files.get(record.OLD_CONFIGURATION, b"").decode("utf-8", "replace"):
+            open_items.append(OpenItem(node, f"{message}. To see what to do, run", "mailha check"))
+    return IncidentReport(series, shown, all_incidents, open_items,
                           watchdogs.absences(logs, since), LossAnalyzer(logs))
 
 

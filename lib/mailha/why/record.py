@@ -16,6 +16,7 @@ from mailha.agent.loading import FENCE_AGENTS
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.sync import outdated
 
 PENGINE_DIRECTORY = "/var/lib/pacemaker/pengine"
 
@@ -27,6 +28,9 @@ MAX_SIZE = 8 << 20
 
 CURRENT_CIB, FENCINGS, BOOTS = "now.xml", "fencing.xml", "boots.txt"
 """The names, in a record, of the current CIB, the fencing history and the list of boots."""
+
+OLD_CONFIGURATION = "old-configuration.txt"
+"""The name, in a record, of the message that the node runs with an old configuration."""
 
 LOGS = LOG, PACEMAKER_LOG, WITNESS_LOG = "corosync.log", "pacemaker.log", "qdevice.log"
 
@@ -108,6 +112,8 @@ def collect(machine: Machine) -> NodeRecord:
         name = pacemaker.own_name(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
         name = os.uname().nodename.partition(".")[0]
+    if messages := [record.describe(name) for record in outdated.of_senders(machine)]:
+        files[OLD_CONFIGURATION] = "; ".join(messages).encode("utf-8", "replace")
     return NodeRecord(name, files)
 
 

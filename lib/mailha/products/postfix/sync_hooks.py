@@ -57,6 +57,13 @@ class PostfixTables(TableBuilder):
                 return "postmap", f"{table_type}:{path}" if table_type else path
         return ()
 
+    def activation_commands(self, machine: Machine, path: str) -> list[tuple[str, ...]]:
+        """Return the commands that make the running Postfix use a changed file."""
+        if not path.startswith((DIRECTORY, *_ALIASES)):
+            return []
+        build = self.command(machine, self.hook_for(path), lambda _: "it is not restored", ())
+        return [command for command in (build, ("postfix", "reload")) if command]
+
     def _must_build_table(self, machine: Machine, path: str,
                           why_not_replicated: Callable[[str], str],
                           replicated: Container[str]) -> bool:

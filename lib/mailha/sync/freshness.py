@@ -1,0 +1,57 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Decide within milliseconds that a standby has the site's current configuration.
+
+An ordinary failover or switchover then starts the mail without asking the other node; see
+mailha.sync.catching_up. The site-mounts agent loads this module, so it must stay quick to import.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+from contextlib import suppress
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+
+STAMP = "/run/mailha/sync/.compared"
+"""The monotonic time of the last full comparison that this node has received since its boot."""
+
+MAX_AGE = 90.0
+"""How long a comparison counts as current, in seconds: its interval, plus a failover."""
+
+BEHIND = "mailha-sync-behind"
+"""The private node attribute of a node that the sender could not give all changes.
+
+It travels by Corosync when SSH fails. It belongs to the receiver, so it outlives the sender.
+"""
+
+ATTRIBUTE_COMMAND = ("/usr/sbin/attrd_updater", "--name", BEHIND)
+ATTRIBUTE_TIMEOUT = 2.0
+
+
+def record_comparison(machine: Machine) -> None:
+    """Record that this node has just received everything."""
+    with suppress(errors.Failed):  # without the stamp, a start asks the other node
+        machine.files.make_directory(os.path.dirname(STAMP))
+        machine.files.write_atomic(STAMP, str(machine.clock.monotonic()).encode(), 0o600)
+
+
+def age(machine: Machine, node: str) -> float:
+    """Return the seconds since the last comparison; infinity if a later change is missing."""
+    try:
+        compared_at = float(machine.files.read(STAMP))
+    except (OSError, ValueError, errors.Failed):
+        return math.inf
+    with suppress(errors.Failed):  # the query fails if the attribute was never set
+        query = [*ATTRIBUTE_COMMAND, "--node", node, "--query"]
+        if b'value="true"' in machine.children.run(query, timeout=ATTRIBUTE_TIMEOUT).stdout:
+            return math.inf
+    return machine.clock.monotonic() - compared_at
+
+
+def announce(machine: Machine, node: str, *, is_behind: bool) -> None:
+    """Tell a peer, through the cluster, whether it lacks changes."""
+    update = ["--node", node, "--private", "--update", "true" if is_behind else "false"]
+    with suppress(errors.Failed):  # the peer's stamp expires in any case
+        machine.children.run([*ATTRIBUTE_COMMAND, *update], timeout=ATTRIBUTE_TIMEOUT)
