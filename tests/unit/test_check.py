@@ -444,6 +444,13 @@ def test_monitor_not_resumed_after_maintenance_is_reported():
     assert finding.remedy == "crm_resource --cleanup -r imapd"
 
 
+def test_sync_that_was_degraded_since_its_start_is_not_called_unmonitored():
+    seen = recorded("repaired-after-maintenance")
+    reporting = {name: facts(name, sync={"imapd": "copies are kept"}) for name in ("alice", "bob")}
+    state = situation(primitive("imapd", "ocf:mailha:config-sync"), seen=seen, **reporting)
+    assert findings_of(state)["degraded"].found.endswith("is degraded: copies are kept")
+
+
 def test_degraded_reason_comes_from_the_active_node():
     assert about_resources("degraded-on-both")["degraded"].found == \
         "'imapd' on alice is degraded: reason of alice"

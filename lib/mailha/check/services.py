@@ -147,7 +147,8 @@ def _resources(situation: Situation) -> Iterator[Finding]:
                           "Users may get no mail until it has started.",
                           "wait; 'journalctl -e' shows what it is waiting for", places[0])
         elif degraded and (degraded[-1].is_monitored or name not in situation.status.unmanaged):
-            if resource.agent == SYNC and degraded[-1].is_monitored:
+            if resource.agent == SYNC and (degraded[-1].is_monitored
+                                           or _sender_confirms(situation, degraded[-1])):
                 yield from _sync_degraded(situation, degraded[-1])
             else:
                 yield _degraded(resource, degraded[-1])
@@ -175,6 +176,16 @@ def find_restart_after_failure(situation: Situation, service: MailService, now: 
                       "Users get no mail until it has started.",
                       "fix the cause; 'journalctl -e' shows what the start is waiting for",
                       failure.node)
+
+
+def _sender_confirms(situation: Situation, failure: Failure) -> bool:
+    """Return True if config-sync still has a problem, so its monitor need not have stopped.
+
+    When a node joins, Pacemaker drops the history of a monitor that has never succeeded.
+    """
+    facts = situation.facts.get(failure.node)
+    return facts is not None and bool(facts.sync.get(failure.resource)
+                                      or failure.resource in facts.outdated)
 
 
 def _sync_degraded(situation: Situation, failure: Failure) -> Iterator[Finding]:
