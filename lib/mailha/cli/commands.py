@@ -34,6 +34,7 @@ OTHER_COMMANDS: dict[str, list[tuple[str, str]]] = {
         ("watch", "check mail flow, and send alerts"),
         ("boot-delay", "keep Corosync from starting too soon after a boot"),
         ("move-address", "run the command that moves a provider's address"),
+        ("flush-queue", "flush Postfix's queue when its filters listen"),
         ("removal", "prepare this node for the removal of the package"),
         ("complete", "list tab completions for bash"),
     ],

@@ -9,7 +9,7 @@ resource after it. `mailha setup` writes the file. The agents and config-sync re
 from __future__ import annotations
 
 import json
-from typing import Any, Mapping, NamedTuple, Sequence
+from typing import Any, Container, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -47,6 +47,11 @@ class SiteUnit(NamedTuple):
     daemon: bool = False
     listens: Sequence[str] = ()
     oneshot: bool = False
+
+    def listens_on_any(self, ports_and_paths: Container[str]) -> bool:
+        """Return True if one of its sockets has one of these port numbers or paths."""
+        return any((socket if socket.startswith("/") else socket.rpartition(":")[2])
+                   in ports_and_paths for socket in self.listens)
 
 
 class Contents(NamedTuple):

@@ -13,7 +13,7 @@ from mailha.agent.declaration import Call
 from mailha.cluster import stonith
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import data, guards, health, records
+from mailha.services import data, flush_request, guards, health, records
 from mailha.services.health import Health
 from mailha.services.launch import Launcher
 from mailha.services.mailserver import MailServer
@@ -144,6 +144,7 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
             raise
         call.log.warning(f"{error.reason}; startup continues in the background")
     server.after_start(group)
+    flush_request.send(machine, call.log.warning, call.time_left() / 4)
 
 
 def _read_guard_times(machine: Machine, group: Group) -> dict[str, float]:

@@ -23,7 +23,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import Unit
-from mailha.services import contents, health, records, silence, updating
+from mailha.services import contents, flush_request, health, records, silence, updating
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
 from mailha.services.grace_period import FaultTimer
 from mailha.services.service import SYSTEMD, Group, Service
@@ -89,6 +89,8 @@ def start(call: Call, machine: Machine) -> None:
         raise errors.Failed(_describe(late), remedy=_journal_hint(late))
     if late:
         call.log.warning(f"{_describe(late)}; {_journal_hint(late)}")
+    if part != contents.JOBS:
+        flush_request.send(machine, call.log.warning, call.time_left() / 4)
     if _is_docker(site, part):
         docker.wait_until_ready(call, machine, site)
 
@@ -122,8 +124,7 @@ def _wait_until_up(call: Call, machine: Machine, units: Sequence[SiteUnit], seco
                 late[unit.name] = "is still starting"
             elif unit.daemon and not _has_process(machine, state):
                 given_up[unit.name] = _describe_problem(state)
-            elif unit.listens and state.active == "active" \
-                    and sockets.isdisjoint(map(_port_or_path, unit.listens)):
+            elif unit.listens and state.active == "active" and not unit.listens_on_any(sockets):
                 late[unit.name] = f"is not listening on {unit.listens[0]}"
         waited = machine.clock.monotonic() - begin
         if waited >= seconds:
@@ -317,10 +318,6 @@ def _has_process(machine: Machine, state: Unit) -> bool:
 
 def _is_updating(machine: Machine) -> bool:
     return any(map(machine.files.is_locked, updating.LOCKS))
-
-
-def _port_or_path(listener: str) -> str:
-    return listener if listener.startswith("/") else listener.rpartition(":")[2]
 
 
 def _downtime(call: Call, machine: Machine, unit: str) -> FaultTimer:

@@ -12,6 +12,7 @@ instances     the running instances and their settings
 settings      local domains, mailboxes and source addresses
 dependencies  filters, policy services, LMTP servers and lookup tables
 postqueue     the queued messages
+flush         flushes the queue after a start, when the filters listen
 deliveries    the messages that have left, from the log
 smtpd         the service behind a port, and a private copy of it that trusts no client
 block_lists   DNS block lists that reject every sender

@@ -11,6 +11,7 @@ from mailha.node import editing
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.postfix.agent import STANDBY
+from mailha.services import flush_request
 from mailha.services.updating import ANNOUNCEMENT
 from mailha.steps import apt, progress
 from mailha.steps.step import Step
@@ -91,11 +92,21 @@ fi"""
 On the standby, the dbconfig-common scripts would find no database, or a live remote one.
 """
 
+_RELOADED = "'postfix.*' 'postfix@*' 'exim4.*' 'dovecot.*' 'cyrus-imapd.*' 'mailha-cyrus@*'"
+"""The MTAs and mail servers that replace their worker processes at a reload.
+
+A worker that has started in the middle of an update may lack a plugin, such as postfix-mysql. It
+would defer mail for as long as clients keep it alive.
+"""
+
 _PREPARE_ACTIVE_NODE = f"""\
 finish() {{
     for unit in $running; do
         systemctl --quiet is-active "$unit" || systemctl start "$unit"
     done
+    systemctl list-units --plain --no-legend --state=running --type=service {_RELOADED} |
+        cut -d ' ' -f 1 | xargs -r -d '\\n' -n 1 systemctl reload
+    systemctl restart --no-block {flush_request.UNIT}
     touch -d '{READY_TIMEOUT} seconds' {ANNOUNCEMENT}
 }}
 running=$(systemctl list-units --plain --no-legend --state=active --type=service,socket,timer,path |
