@@ -54,6 +54,15 @@ def test_active_node_serves_alone_even_after_a_reboot(mirror, device, on):
         assert bob.files.exists(guards.path_of("redis.service"))
 
 
+def test_former_standby_starts_no_service_after_its_guards_are_removed():
+    pair = finished_pair()
+    pair.bob.execute("systemctl", "enable", "redis")
+    assert pair.run(UNDO).code == pair.run("guards off --all", on="bob").code == 0
+    pair.bob.reboot()
+    pair.clock.sleep(BOOT_TIME)
+    assert not pair.bob.is_active("redis.service")
+
+
 def test_outdated_copy_never_becomes_the_only_one():
     pair = finished_pair("mail")
     pair.alice.drbd.disk = "Diskless"

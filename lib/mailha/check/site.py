@@ -84,7 +84,9 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                    and (unit.enabled or not unit.triggered and (
                        unit.daemon or not unit.name.endswith(".service")))
                    and not any(product.runs_unit(unit.name) for product in products)]
-    absent = listed_units.intersection(site.guarded) - {unit.name for unit in inventory.units}
+    started = listed_units.union(*(unit.triggers for unit in inventory.units
+                                   if unit.name in listed_units))
+    absent = started.intersection(site.guarded) - {unit.name for unit in inventory.units}
     facts.gone = [name for name, unit in machine.systemd.units(sorted(absent)).items()
                   if unit.load != "loaded"]
     facts.units += [name for name in inventory.both

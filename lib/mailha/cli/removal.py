@@ -16,12 +16,16 @@ from mailha.cli.guards import remove_and_report
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.pair.node import local
+from mailha.services.contents import PARTS, Contents
 from mailha.site import guards, removal, watch_settings
+from mailha.steps import units
 
 DESCRIPTION = """\
 Prepare this node for the removal of the package. The package runs this command automatically. It
 refuses while a mailha resource is running on this node, or while the cluster on this node uses
-mailha's fence agents. Otherwise it removes all guards, and disables mailha-watch.timer."""
+mailha's fence agents. Otherwise it removes all guards, and disables mailha-watch.timer. On a node
+that setup has made, it first disables the guarded units."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -47,6 +51,7 @@ def prepare(machine: Machine, terminal: Terminal, *, force: bool = False) -> Non
             raise obstacle
         terminal.warn(f"{obstacle.reason}; continuing because of --force")
     if guard_files := guards.find_ours(machine):
+        _disable_site(machine, terminal, guard_files)
         remove_and_report(machine, terminal, guard_files, force=force)
     try:
         if removal.disable_timer(machine):
@@ -55,3 +60,16 @@ def prepare(machine: Machine, terminal: Terminal, *, force: bool = False) -> Non
     except errors.Failed as error:      # this must not block the removal
         terminal.warn(
             f"cannot disable {watch_settings.TIMER}: {error.reason}; delete {watch_settings.LINK}")
+
+
+def _disable_site(machine: Machine, terminal: Terminal, files: list[guards.GuardFile]) -> None:
+    """Disable the units on a node that setup has made: they would start without the mail disk."""
+    suffixes = tuple(Contents().resource(part) for part in PARTS)
+    if not any(guard.owner.endswith(suffixes) for guard in files):
+        return
+    try:
+        if names := units.disable(local(machine), [guard.unit for guard in files]):
+            terminal.say(f"Disabled, because this node lacks the site's data: {', '.join(names)}.")
+    except errors.Failed as error:      # this must not block the removal
+        terminal.warn(f"cannot disable the site's units: {error.reason}; run 'systemctl disable' "
+                      "for each unit below")

@@ -79,6 +79,37 @@ def enabled(node: Node, names: Collection[str]) -> list[str]:
     return _first_column(node.run([*command, *names], accept=(0, 1)))  # 1 if there is none
 
 
+def properties(node: Node, names: Collection[str], *wanted: str) -> dict[str, dict[str, str]]:
+    """Return some properties of each unit. A template has none, and is left out."""
+    names = [name for name in names if "@." not in name]
+    if not names:
+        return {}
+    output = node.run(["systemctl", "show", f"--property=Id,{','.join(wanted)}", "--", *names])
+    result = {}
+    for name, block in zip(names, output.split("\n\n")):
+        result[name] = dict(line.split("=", 1) for line in block.splitlines())
+    return result
+
+
+def disable(node: Node, names: Collection[str]) -> list[str]:
+    """Keep units from starting at boot, and return those that did. Raises errors.Failed."""
+    native, scripts = [], []
+    for name, values in properties(node, names, "UnitFileState").items():
+        state = values.get("UnitFileState")
+        if state == "enabled":
+            native.append(name)
+        script = f"/etc/init.d/{name.removesuffix('.service')}"
+        if state in ("enabled", "generated") and node.exists(script):
+            scripts.append(name)
+    command = ["systemctl", "disable", "--quiet", "--"]
+    if native:
+        node.run(["env", "SYSTEMCTL_SKIP_SYSV=1", *command, *native], timeout=STOP_TIMEOUT)
+    # A package's upgrade starts a service whose init script is enabled, even if its unit is not.
+    for name in scripts:
+        node.attempt([*command, name], timeout=STOP_TIMEOUT)  # fails for one without run levels
+    return sorted({*native, *scripts})
+
+
 def _first_column(table: str) -> list[str]:
     return [row.split()[0] for row in table.splitlines() if row.strip()]
 

@@ -14,10 +14,12 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.products.catalog import in_cluster
 from mailha.products.mariadb.product import PRODUCT as MARIADB
-from mailha.services.contents import MAILSERVER, MTA, Contents, SiteUnit
+from mailha.services.contents import MAILSERVER, MTA, PARTS, Contents
 from mailha.site import survey
+from mailha.site.inventory import is_named
 from mailha.site.model import Pair, Site
 from mailha.site.survey import SiteSurvey
+from mailha.steps.units import properties
 
 
 class Extension(NamedTuple):
@@ -27,12 +29,28 @@ class Extension(NamedTuple):
     before: the previous Contents.
     converts: True if the pair does not have the site's resources yet.
     survey: the survey of the active node.
+    retired: the units that leave the site, and must start on neither node.
     """
 
     pair: Pair
     before: Contents
     converts: bool
     survey: SiteSurvey
+    retired: Sequence[str] = ()
+
+    @property
+    def reassigned(self) -> list[str]:
+        """The units that leave the site, because they now run on one machine or on both."""
+        dropped = self.before.guarded.keys() - self.pair.site.contents.guarded.keys()
+        return [unit.name for unit in self.survey.inventory.staying if unit.name in dropped]
+
+    @property
+    def only_on_active(self) -> list[str]:
+        """The reassigned units that now belong to the machine."""
+        staying, both = self.survey.inventory.staying, self.pair.site.contents.both
+        shared = {unit.family for unit in staying if is_named(unit, both)}
+        own = {unit.name for unit in staying if unit.family not in shared}
+        return sorted(own.intersection(self.reassigned))
 
 
 def moves_whole_site(running: Cib, site: Site) -> bool:
@@ -72,7 +90,11 @@ def plan_extension(
     parts = [part for part in (MAILSERVER, MTA) if running.by_id(before.resource(part)) is not None]
     sources = {directory: place + directory for directory in site_survey.inventory.directories}
     new_contents = survey.contents(site_survey, with_answers, sources, parts)
-    new_contents = _keep_existing_units(pair, before, new_contents, site_survey)
+    gone = _gone_units(pair.active, before, new_contents)
+    new_contents = _keep_existing_units(before, new_contents, site_survey, gone)
+    # A unit that another agent runs is not stopped, and keeps that agent's guard.
+    site_resources = [before.resource(part) for part in PARTS]
+    retired = sorted(name for name in gone if before.guarded.get(name) in site_resources)
     if site.database is None and MARIADB.agent.name in site_survey.products:
         [database] = survey.resources(pair.active, MARIADB.agent.name, [], site_survey)
         site = replace(site, database=database)
@@ -81,6 +103,7 @@ def plan_extension(
         before,
         not moves_whole_site(running, pair.site),
         site_survey,
+        retired,
     )
 
 
@@ -108,35 +131,36 @@ def _mark_cluster_units(site_survey: SiteSurvey, running: Cib, before: Contents)
 
 
 def _keep_existing_units(
-    pair: Pair, before: Contents, new_contents: Contents, site_survey: SiteSurvey
+    before: Contents, new_contents: Contents, site_survey: SiteSurvey, gone: set[str]
 ) -> Contents:
     """Return the new contents, plus the units from `before`, even if they are not running now.
 
-    A unit is dropped only if it was removed or masked, or if it now belongs to the machine.
+    A unit is dropped only if it is gone, or if it now belongs to the machine.
     """
     staying = {unit.name for unit in site_survey.inventory.staying}
-    units = {}
-    for unit in _loaded(pair.active, before.units):
-        if unit.name not in staying:
-            units[unit.name] = unit
-    gone = {unit.name for unit in before.units} - units.keys()
+    dropped = gone | staying.difference(new_contents.guarded)
+    units = {unit.name: unit for unit in before.units}
     for unit in new_contents.units:
         if unit.name not in units:
             units[unit.name] = unit
         elif unit.daemon:
             units[unit.name] = unit._replace(part=units[unit.name].part)
-    guarded = {
-        name: resource for name, resource in before.guarded.items() if name not in gone | staying
-    }
+    guarded = {**new_contents.guarded, **before.guarded}
     return new_contents._replace(
-        units=list(units.values()), guarded={**new_contents.guarded, **guarded}
+        units=[unit for unit in units.values() if unit.name not in dropped],
+        guarded={name: resource for name, resource in guarded.items() if name not in dropped},
     )
 
 
-def _loaded(node: Node, units: Sequence[SiteUnit]) -> list[SiteUnit]:
-    """Return the units that are neither removed nor masked."""
-    if not units:
-        return []
-    names = [unit.name for unit in units]
-    states = node.run(["systemctl", "show", "--property=LoadState", "--value", "--", *names])
-    return [unit for unit, state in zip(units, states.split()) if state == "loaded"]
+def _gone_units(node: Node, before: Contents, new_contents: Contents) -> set[str]:
+    """Return the units that are removed or masked, with the sockets and timers that start them."""
+    listed = {unit.name for unit in before.units}
+    states = properties(node, sorted({*listed, *before.guarded}), "LoadState", "Triggers")
+    absent = {name for name in states if states[name]["LoadState"] in ("not-found", "masked")}
+    # An unused unit keeps its guard while its package is a part of the site.
+    gone = {name for name in absent if name in listed or name not in new_contents.guarded}
+    for name, values in states.items():
+        started = set(values.get("Triggers", "").split())
+        if started and started <= (absent if name in listed else gone):
+            gone |= {name, *started}
+    return gone

@@ -22,6 +22,7 @@ INACTIVE, NO_SUCH_UNIT = 3, 5
 
 @on("new")
 def install_units(machine):
+    machine.relations = {}  # by unit: properties such as Triggers
     for name in ("corosync.service", "pacemaker.service", "mailha-watch.service", *LINKS):
         machine.add_unit(name)
 
@@ -115,6 +116,8 @@ def _show(machine, command, names):
             "UnitFileState": unit.enabled,
             "UserspaceTimestamp": f"@{machine.booted_at + machine.clock.wall_offset:.0f}",
             "UserspaceTimestampMonotonic": str(1_000_000 + machine.boots),
+            **dict.fromkeys(("Triggers", "TriggeredBy", "WantedBy", "RequiredBy"), ""),
+            **machine.relations.get(unit.name, {}),
         }
         if not set(wanted) <= set(known):
             return NotImplemented

@@ -38,6 +38,7 @@ from mailha.steps import cluster, docker, units, watchdog
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import addresses, routed, single
 from mailha.tasks.setup.steps.kept import ADDRESS_FUNCTIONS
+from mailha.tasks.setup.steps.retiring import DisableUnits
 from mailha.tasks.setup.steps.single import SingleMachine
 
 RECORD = f"{DIRECTORY}/undo.json"
@@ -274,6 +275,10 @@ def guard_steps(pair: Pair) -> list[Step]:
     if pair.site.contents.group:
         guarding.append(units.GuardStandby(pair))
     guarding.append(cluster.GuardProducts(pair.standby, products))
+    # The administrator may remove the guards later, or the package with them.
+    names = sorted({*pair.site.contents.guarded, *pair.active.call(_guarded_units)})
+    if names:
+        guarding.append(DisableUnits(pair.standby, names, "the site's services and jobs"))
     return guarding
 
 

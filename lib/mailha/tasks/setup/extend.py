@@ -23,6 +23,7 @@ from mailha.tasks import unfinished
 from mailha.tasks.extension import Extension
 from mailha.tasks.setup.steps import adoption, postfix
 from mailha.tasks.setup.steps.adoption import Adoption
+from mailha.tasks.setup.steps.retiring import DisableUnits
 
 
 def steps(extension: Extension) -> list[Step]:
@@ -66,7 +67,7 @@ def steps(extension: Extension) -> list[Step]:
         result += [adoption.CopyDirectories(batch), adoption.MountDirectories(batch)]
     if site.mta is None and POSTFIX.agent.name in site_survey.products:
         result.append(postfix.AddPostfix(pair))
-    result.append(adoption.CompleteSiteList(pair))
+    result += [*_disable_steps(extension), adoption.CompleteSiteList(extension)]
     if is_database_new:
         result += [
             cluster.ApplyPatch(active, "add the MariaDB resource", database_patch),
@@ -77,6 +78,19 @@ def steps(extension: Extension) -> list[Step]:
     result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
     if extension.converts or unfinished.read(pair.nodes, unfinished.CONVERSION):
         result.append(adoption.SwitchoverTest(pair))
+    return result
+
+
+def _disable_steps(extension: Extension) -> list[Step]:
+    """Return the steps for the units that leave the site. They must run before any guard goes."""
+    pair = extension.pair
+    result: list[Step] = []
+    if retired := extension.retired:
+        for node in (pair.standby, pair.active):
+            result.append(DisableUnits(node, retired, f"the retired {', '.join(retired)}"))
+    if own := extension.only_on_active:
+        what = f"{', '.join(own)}, which only {pair.active.name} will run"
+        result.append(DisableUnits(pair.standby, own, what))
     return result
 
 

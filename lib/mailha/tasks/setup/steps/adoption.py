@@ -28,7 +28,8 @@ from mailha.site.units import open_files, processes
 from mailha.steps import cluster, configuration, proofs, transitions, units
 from mailha.steps.step import Step
 from mailha.tasks import unfinished
-from mailha.tasks.setup.steps import data, holders, holding, program_settings, rehearsal
+from mailha.tasks.extension import Extension
+from mailha.tasks.setup.steps import data, holders, holding, program_settings, rehearsal, retiring
 
 COPY_LATE_FILES = r"""find "$1" -mindepth 1 -type f -newerct "@$3" -printf '%P\0' |
 rsync -aAX --numeric-ids --update --from0 --files-from=- "$1/" "$2/"
@@ -321,23 +322,27 @@ class CompleteSiteList(Step):
 
     title = "give both nodes the list of what moves with the mail"
 
-    def __init__(self, pair: Pair) -> None:
-        super().__init__(pair.active)
-        self._pair = pair
+    def __init__(self, extension: Extension) -> None:
+        super().__init__(extension.pair.active)
+        self._pair = extension.pair
+        self._retired, self._reassigned = extension.retired, extension.reassigned
 
     def done(self) -> bool:
         """Return False: a run that was killed may have left a directory unmounted."""
         return False
 
-    def apply(self) -> None:
+    def apply(self) -> str:
         """Write the list, and remove the guards of the units that are no longer in it."""
         listed = self._pair.site.contents
-        dropped = read_site_list(self.node).guarded.keys() - listed.guarded.keys()
         publish_site_list(self._pair, listed)
         rehearsal.call_agent(self.node, render.mounts(listed), "start")
         holding.release_units(self.node)
+        remarks = []
         for node in self._pair.nodes:
-            units.remove_guards(node, dropped)
+            units.remove_guards(node, self._reassigned)
+            remarks += retiring.remove_guards(node, self._retired)
+        units.start(self._pair.standby, [name for name in self._reassigned if name in listed.both])
+        return "\n".join(remarks)
 
 
 class SyncWholeSite(Step):
