@@ -132,6 +132,16 @@ def test_switchover_moves_the_database(lab, traffic, serves_as_before):
     serves_as_before(other(lab, node))
 
 
+def test_server_stays_stopped_after_a_failed_script_until_the_remedy(lab):
+    node = active(lab)
+    result = task(lab, node, "run", "--", "sh", "-c", "systemctl stop kopano-server; exit 7")
+    assert result.returncode == 7 and "kopano-server.service" in result.stderr
+    assert "mailha run --resume" in words(task(lab, other(lab, node), "status"))
+    succeed(lab, node, "run", "--resume")
+    message_arrives(lab, "resumed")
+    sh(lab, node, "journalctl -u mailha-flush-queue | grep 'flushed the queue'")
+
+
 def test_backup_contains_a_dump_of_the_database(lab):
     node = healthy(lab)
     assert "var/lib/kopano/attachments/" in back_up(lab, node)

@@ -66,7 +66,7 @@ def test_nothing_is_retired_while_a_node_is_off():
     pair = retired()
     pair.bob.power_off()
     code, _, err = pair.run(SETUP)
-    assert code == 1 and "bob" in err, err
+    assert code == 1 and "nothing was changed, because the other node" in err
     assert SERVICE in contents.read(pair.alice).guarded and pair.alice.is_active(TIMER)
 
 

@@ -16,6 +16,7 @@ from mailha.cluster.pacemaker import Status
 from mailha.cluster.quorum import QuorumVotes
 from mailha.node.machine import Machine
 from mailha.site import service
+from mailha.site.monitor_pause import MonitorPause
 from mailha.site.routed import RoutedAddress
 from mailha.site.service import MailService
 
@@ -39,6 +40,7 @@ class Situation:
     ballot: the votes that Corosync counts now; None if the cluster has neither a witness (a
         quorum device) nor an sbd disk.
     routed: the addresses that a command moves.
+    pause: the pause of the monitors on this node, by `mailha run`.
     """
 
     here: str
@@ -54,6 +56,7 @@ class Situation:
     power: Sequence[PowerReading] = ()
     ballot: QuorumVotes | None = None
     routed: Sequence[RoutedAddress] = ()
+    pause: MonitorPause | None = None
 
     @functools.cached_property
     def service(self) -> MailService | None:

@@ -14,11 +14,15 @@ from typing import Iterator
 from mailha.check.cluster import Situation, is_on
 from mailha.cluster.cib import Cib, Resource, all_resources, boolean, find, pairs
 from mailha.findings import catalog
-from mailha.findings.finding import WARNING, Finding
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster
+from mailha.site.monitor_pause import HELD_REMEDY, MonitorPause
 
 MODE = "maintenance-mode"
 """The property that makes all resources unmanaged."""
+
+LONG_SCRIPT = 2 * 3600.0
+"""After so many seconds, a script of `mailha run` may be waiting at a forgotten prompt."""
 
 _UNMANAGED_BY = {"maintenance": True, "is-managed": False}
 """The meta-attributes that make one resource unmanaged, with the value that does so."""
@@ -27,6 +31,8 @@ _UNMANAGED_BY = {"maintenance": True, "is-managed": False}
 def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield each setting that keeps Pacemaker from recovering the mail service."""
     status = situation.status
+    if situation.pause:
+        yield _paused(situation, situation.pause)
     for node in status.online:
         if node not in status.watched and node not in status.standby:
             yield Finding(catalog.NODE_STANDBY, WARNING, f"{node} is in maintenance",
@@ -55,6 +61,18 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             continue
         yield Finding(catalog.UNMANAGED, WARNING, f"'{name}' is unmanaged",
                       "Pacemaker does not recover it.", remedy)
+
+
+def _paused(situation: Situation, pause: MonitorPause) -> Finding:
+    here = situation.here
+    if pause.is_held:
+        return Finding(catalog.MONITORS_PAUSED, CRITICAL, pause.describe(),
+                       "The script has failed, so the data may be incomplete. No service is "
+                       "restarted.", HELD_REMEDY, here)
+    is_long = situation.facts[here].time - pause.since > LONG_SCRIPT
+    return Finding(catalog.MONITORS_PAUSED, WARNING if is_long else NOTE, pause.describe(),
+                   "A service that fails now stays down.",
+                   "wait until the script has ended, or end it", here)
 
 
 def unseen(situation: Situation, name: str) -> list[str]:

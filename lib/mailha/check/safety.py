@@ -24,6 +24,7 @@ from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.pair.paths import TESTED_DEVICES
 from mailha.products.catalog import mail_servers
+from mailha.site import monitor_pause
 from mailha.site.routed import read as read_routed
 from mailha.sync import link, peers, ssh
 
@@ -188,7 +189,8 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
     situation = Situation(here, cib, status, {here: facts},
                           corosync=read_text(machine, stonith.COROSYNC),
                           tested_devices=read_text(machine, TESTED_DEVICES),
-                          routed=read_routed(machine, cib, status))
+                          routed=read_routed(machine, cib, status),
+                          pause=monitor_pause.read(machine))
     try:
         situation.links = cluster.links(machine, timeout)
         if situation.votes.device_votes or watchdog.sbd_devices(cib):

@@ -15,7 +15,7 @@ OTHER_COMMANDS: dict[str, list[tuple[str, str]]] = {
         ("check", "check that the cluster is safe, and show how to fix it"),
         ("here", "exit with 0 on the active node, for cron jobs"),
     ],
-    "planned work": [],
+    "planned work": [("run", "run an update or restore script while the monitors pause")],
     "after a failure": [
         ("mailboxes", "repair Cyrus mailboxes that a power cut has damaged"),
         ("sync", "compare, copy and restore the configuration of the nodes"),

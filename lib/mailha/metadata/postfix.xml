@@ -33,6 +33,9 @@ start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messa
 local queue are moved to the shared queue. If Postfix has a different uid on this node, start first
 changes the owner of the queue; if a power cut interrupts that, the next start finishes it.
 
+After the start, mailha-flush-queue.service waits until the filters and the mail server listen, and
+then flushes the queue, unless defer_transports is set.
+
 Mounts below the queue directory stay visible, such as the saslauthd directory that /etc/fstab binds
 into the chroot. These mounts belong to the node, so both nodes need the line in /etc/fstab. Sockets
 that Dovecot, OpenDKIM or saslauthd create in the queue directory stay where they are, so these

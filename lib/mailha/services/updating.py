@@ -7,6 +7,7 @@ this state is "degraded", but only for a limited time, because an update may han
 
 `mailha update` announces its work in a file, and restarts the services itself. Until it has
 finished, no monitor checks the services, because updating a library may restart any of them.
+`mailha run` does the same for the administrator's script.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ LOCKS = ("/var/lib/dpkg/lock", "/var/lib/dpkg/lock-frontend", "/var/lib/rpm/.rpm
 """The files that dpkg, apt and rpm lock (fcntl) while they change packages."""
 
 ANNOUNCEMENT = "/run/mailha/update/in-place"
-"""Written by `mailha update` on the active node. Its mtime is set to the time, in the future,
-at which the announcement expires.
+"""Written by `mailha update` and `mailha run` on the active node. Its mtime is set to the time, in
+the future, at which the announcement expires.
 """
 
 EXPIRES_AFTER = 600.0
@@ -39,7 +40,7 @@ _RPM_QUERY = ("rpm", "-qa", "--qf", "%{NAME}\\n")
 
 
 def monitor_unless_updating(call: Call, machine: Machine, monitor: Callable[[], None]) -> None:
-    """Run a monitor, but let it succeed while `mailha update` is restarting the services.
+    """Run a monitor, but let it succeed while `mailha update` or a script restarts services.
 
     The monitor succeeds rather than reporting "degraded", which would send an alert and stay
     visible in crm_mon for minutes after the update.
@@ -51,7 +52,7 @@ def monitor_unless_updating(call: Call, machine: Machine, monitor: Callable[[], 
     except (errors.Failed, errors.NotRunning):
         if not _is_announced(call, machine):
             raise
-    call.log.info("'mailha update' is installing packages, so the services are not checked")
+    call.log.info("'mailha update' or 'mailha run' is at work, so the services are not checked")
 
 
 def _is_announced(call: Call, machine: Machine) -> bool:

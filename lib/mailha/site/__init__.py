@@ -37,6 +37,7 @@ backup_programs     the targets and exit codes of tar, restic and others
 backup_target       warns of a backup onto the mail disk, or into itself
 history             the last failover, drill and backup, and when the node last served
 schedule, jobs      the times of the regular switchover; the running jobs, for which it waits
+monitor_pause       the pause of the monitors for `mailha run`; service_states says what runs
 watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts
 closed_ports        the ports that a node closes at the floating addresses
 senders             the addresses from which mail leaves; dns_records looks up their PTR and SPF

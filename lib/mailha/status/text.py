@@ -42,7 +42,8 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
             yield paint(part.state, f"{MARKS[part.state]:<4}") + first[4:]
             yield from rest
     findings = [finding for finding in report.findings
-                if finding.level != NOTE or finding.kind is catalog.STOPPED]
+                if finding.level != NOTE
+                or finding.kind in (catalog.STOPPED, catalog.MONITORS_PAUSED)]
     remedies: dict[str, list[Finding]] = {}
     for finding in findings:
         remedies.setdefault((finding.node and f"on {finding.node}: ") + finding.remedy,

@@ -70,7 +70,10 @@ def severity(finding: Finding) -> int:
 
 def order(finding: Finding) -> tuple[bool, int, bool]:
     """Return a sort key. The finding that explains the most comes first."""
-    return not is_outage(finding), -severity(finding), finding.kind is not catalog.QUORUM
+    # After a failed script, the other findings would advise starting the services.
+    is_held = finding.kind is catalog.MONITORS_PAUSED and finding.level == CRITICAL
+    return (not (is_held or is_outage(finding)), -severity(finding),
+            not is_held and finding.kind is not catalog.QUORUM)
 
 
 def problems(findings: Collection[Finding], *, was_fault: bool, is_updating: bool
@@ -78,7 +81,7 @@ def problems(findings: Collection[Finding], *, was_fault: bool, is_updating: boo
     """Return the worst finding of each topic, in the form that alerts need.
 
     was_fault: a node is lost or was fenced recently.
-    is_updating: `mailha update` is running, and reports its own problems.
+    is_updating: `mailha update` or `mailha run` is running, and reports its own problems.
     """
     by_topic: dict[str, Problem] = {}
     for finding in sorted(findings, key=order):

@@ -24,7 +24,7 @@ from mailha.findings.finding import Finding
 from mailha.flow import result
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history, routed, watch_settings
+from mailha.site import history, monitor_pause, routed, watch_settings
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, gather, parts, prometheus, text, topics
 from mailha.status.gather import View
@@ -46,6 +46,10 @@ def run(machine: Machine, log: Log) -> View | Finding:
     An error in the probe is logged, and does not stop the alerts.
     """
     settings, _ = watch_settings.read(machine)
+    try:
+        monitor_pause.review(machine, log)
+    except errors.MailhaError as error:
+        log(str(error))
     view = gather.read_view(machine)
     if isinstance(view, View):
         for address in view.situation.routed:
@@ -128,7 +132,9 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport,
     was_fault = isinstance(view, View) and _was_fault(view, report.time)
     tasks = pacemaker.attributes(machine, pacemaker.TASK, QUERY_TIMEOUT).values()
     findings = [finding for finding in report.findings if finding.kind is not catalog.ALERT_FAILED]
-    problems = topics.problems(findings, was_fault=was_fault, is_updating="update" in tasks)
+    pause = monitor_pause.read(machine)
+    is_updating = "update" in tasks or pause is not None and not pause.is_held
+    problems = topics.problems(findings, was_fault=was_fault, is_updating=is_updating)
     summary = f"{parts.describe_mail_flow(report)} on {report.mail.node}"
     if report.takeover.state == result.OK:
         summary += f", and {report.takeover.text}"

@@ -92,7 +92,7 @@ fi"""
 On the standby, the dbconfig-common scripts would find no database, or a live remote one.
 """
 
-_RELOADED = "'postfix.*' 'postfix@*' 'exim4.*' 'dovecot.*' 'cyrus-imapd.*' 'mailha-cyrus@*'"
+_RELOADED = "'postfix.*' 'postfix@*' 'exim4.*' 'dovecot.*' 'cyrus-imapd.*'"
 """The MTAs and mail servers that replace their worker processes at a reload.
 
 A worker that has started in the middle of an update may lack a plugin, such as postfix-mysql. It

@@ -56,7 +56,7 @@ _needs_reboot_after = matcher(
     ["linux-image*", "pve-kernel*", "proxmox-kernel*", "*-microcode", "libc6"]
 )
 
-_tolerates_restart = matcher(
+tolerates_restart = matcher(
     """ocf:mailha:* ocf:pacemaker:* ocf:linbit:* stonith:* ocf:heartbeat:Filesystem
     ocf:heartbeat:IP* ocf:heartbeat:LVM* ocf:heartbeat:SendArp ocf:heartbeat:Route
     ocf:heartbeat:MailTo ocf:heartbeat:ethmonitor ocf:heartbeat:iscsi ocf:heartbeat:Raid1
@@ -369,7 +369,7 @@ def _require_same_versions(active: Member, standby: Member, synced_on_both: Sequ
 
 def _refuse_restart_sensitive_agents(view: View) -> None:
     for resource in all_resources(view.situation.cib):
-        if not _tolerates_restart(resource.agent) and not resource.is_stopped:
+        if not tolerates_restart(resource.agent) and not resource.is_stopped:
             raise errors.Failed(
                 f"Pacemaker would treat a restart of '{resource.identifier}' ({resource.agent}) "
                 "by its package as a failure",
