@@ -17,7 +17,7 @@ from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mirrored import LONG_TIMEOUT, Traffic, active, other, task
 from waiting import PATIENCE, wait_for
-from whole_sites import sh, tar_succeeded, wait_for_pair, words
+from whole_sites import sh, succeeds, tar_succeeded, wait_for_pair, words
 
 
 @contextlib.contextmanager
@@ -48,12 +48,12 @@ def repeat_until_success(lab, node, *arguments, timeout=PATIENCE):
     """Run `mailha` on a node until it exits with 0. A timeout reports its last output."""
     results = []
 
-    def succeeds():
+    def has_succeeded():
         results.append(task(lab, node, *arguments))
         return results[-1].returncode == 0
 
     try:
-        wait_for(f"'mailha {' '.join(arguments)}' on {node}", succeeds, timeout=timeout)
+        wait_for(f"'mailha {' '.join(arguments)}' on {node}", has_succeeded, timeout=timeout)
     except AssertionError as error:
         raise AssertionError(f"{error}: {words(results[-1])}") from None
 
@@ -71,6 +71,18 @@ def switch_over(lab, traffic, caller):
     assert f"and {node} can take over" in succeed(lab, caller, "switchover", "--yes")
     assert active(lab) == other(lab, node)
     traffic.flows("after the switchover")
+
+
+def fail_script_and_resume(lab):
+    """Let a script of `mailha run` fail with Postfix stopped, and follow the remedy."""
+    node = active(lab)
+    result = task(lab, node, "run", "--", "sh", "-c", "systemctl stop 'postfix*.service'; exit 7")
+    assert result.returncode == 7 and "mailha run --resume" in result.stderr
+    assert "[monitors-paused]" in words(task(lab, node, "status"))
+    since = sh(lab, node, "date +%s")
+    succeed(lab, node, "run", "--resume")
+    wait_for("the flush of the queue", lambda: succeeds(
+        lab, node, f"journalctl -u mailha-flush-queue --since @{since} | grep 'flushed the queue'"))
 
 
 def back_up(lab, node):

@@ -4,9 +4,9 @@
 from __future__ import annotations
 
 import pytest
-from bare_machines import ADDRESS, let_in, log_in, set_up_unattended
-from journeys import healthy, succeed
-from mailserver.sites import FOR_UPDATE, PASSWORD, SHOP
+from bare_machines import ADDRESS, log_in, set_up_unattended
+from journeys import fail_script_and_resume, healthy, succeed
+from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, SHOP
 from mirrored import other, task
 from newer_packages import add_repository, postinst, publish, starts
 from waiting import wait_for
@@ -19,7 +19,7 @@ USER = "anna@shop.example"
 # The filter opens its port only while /run/slow is missing. Postfix would retry after an hour.
 SITE = f"""
 {SHOP}
-DEBIAN_FRONTEND=noninteractive apt-get install -qy memcached cron
+{INSTALL} memcached cron
 cd /etc/systemd/system
 cat >filter.service <<'END'
 [Service]
@@ -42,7 +42,7 @@ RESTORE = ("run", "--", "sh", "-c", "systemctl stop dovecot filter; exit 7")
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("f", FOR_UPDATE, SITE) as lab:
+    with site("f", FOR_TOWN, SITE) as lab:
         assert set_up_unattended(lab).returncode == 0
         yield lab
 
@@ -72,7 +72,6 @@ def test_update_leaves_neither_deferred_mail_nor_an_old_process(lab):
     succeed(lab, node, "update", "--yes")
     arrives(lab, "update")
     assert not sh(lab, node, "test -s /run/old-processes; ps h $(cat /run/old-processes) || :")
-    assert "Reloaded" in sh(lab, node, "journalctl -u dovecot")
     assert session.select("INBOX")[0] == "OK"
 
 
@@ -91,6 +90,7 @@ def test_services_stay_stopped_after_a_failed_restore_until_the_remedy(lab):
     succeed(lab, node, "run", "--resume")
     arrives(lab, "restore")
     assert healthy(lab) == node and starts(lab) == before
+    fail_script_and_resume(lab)
 
 
 def test_retired_services_are_disabled_on_both_nodes(lab):
@@ -98,7 +98,6 @@ def test_retired_services_are_disabled_on_both_nodes(lab):
     standby = other(lab, node)
     sh(lab, standby, "systemctl enable memcached fetch.timer")
     sh(lab, node, "systemctl mask memcached fetch.service")
-    let_in(lab)
     assert "the retired fetch.service, fetch.timer, memcached" in words(set_up_unattended(lab))
     for name in lab.plan.nodes:
         assert not succeeds(lab, name, "systemctl is-active memcached fetch.timer")

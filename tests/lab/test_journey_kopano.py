@@ -13,7 +13,8 @@ import bare_machines
 import kept_addresses
 import kopano_site
 from bare_machines import ADDRESS, answer, answer_until_restart, booted, drill, log_in, prompts
-from journeys import back_up, healthy, messages_to, repeat_until_success, succeed, switch_over
+from journeys import (back_up, fail_script_and_resume, healthy, messages_to, repeat_until_success,
+                      succeed, switch_over)
 from kept_addresses import BOTH, NEW, SECOND, configure_network, holders, restart, sources
 from kopano.provision import USERS
 from mirrored import active, other, task
@@ -132,14 +133,8 @@ def test_switchover_moves_the_database(lab, traffic, serves_as_before):
     serves_as_before(other(lab, node))
 
 
-def test_server_stays_stopped_after_a_failed_script_until_the_remedy(lab):
-    node = active(lab)
-    result = task(lab, node, "run", "--", "sh", "-c", "systemctl stop kopano-server; exit 7")
-    assert result.returncode == 7 and "kopano-server.service" in result.stderr
-    assert "mailha run --resume" in words(task(lab, other(lab, node), "status"))
-    succeed(lab, node, "run", "--resume")
-    message_arrives(lab, "resumed")
-    sh(lab, node, "journalctl -u mailha-flush-queue | grep 'flushed the queue'")
+def test_postfix_stays_stopped_after_a_failed_script_until_the_remedy(lab):
+    fail_script_and_resume(lab)
 
 
 def test_backup_contains_a_dump_of_the_database(lab):

@@ -92,7 +92,7 @@ fi"""
 On the standby, the dbconfig-common scripts would find no database, or a live remote one.
 """
 
-_RELOADED = "'postfix.*' 'postfix@*' 'exim4.*' 'dovecot.*' 'cyrus-imapd.*'"
+_RELOADED = "'postfix.*' 'postfix@*' 'exim4.*' $dovecot 'cyrus-imapd.*'"
 """The MTAs and mail servers that replace their worker processes at a reload.
 
 A worker that has started in the middle of an update may lack a plugin, such as postfix-mysql. It
@@ -109,6 +109,8 @@ finish() {{
     systemctl restart --no-block {flush_request.UNIT}
     touch -d '{READY_TIMEOUT} seconds' {ANNOUNCEMENT}
 }}
+# Dovecot's reload ends all IMAP sessions, so only its own packages are a reason for one.
+case "$*" in *dovecot*) dovecot=dovecot.service;; *) dovecot=; esac
 running=$(systemctl list-units --plain --no-legend --state=active --type=service,socket,timer,path |
     cut -d ' ' -f 1 | grep -Ev '^(user|session|systemd|mailha|corosync|pacemaker|ssh@|run-)')
 touch -d '{MAX_MONITOR_PAUSE} seconds' {ANNOUNCEMENT} || exit"""
