@@ -130,6 +130,21 @@ def test_no_script_runs_on_the_standby_or_during_a_task(site):
     assert code == 125 and "'mailha grow' is running on bob" in err and not site.is_paused
 
 
+@pytest.mark.parametrize(
+    "line",
+    ["switchover", "maintenance on", "update", "grow", "setup --undo", "drill --switchover"],
+)
+def test_task_is_refused_during_a_script_and_after_its_failure(site, line):
+    def try_task():
+        site.stop_unit()
+        for node in ("alice", "bob"):
+            code, _, err = site.pair.run(f"{line} --yes", on=node)
+            assert code and "'mailha run' has paused the monitors on alice" in err
+
+    assert site.run(try_task, code=7).code == 7
+    try_task()
+
+
 def test_regular_switchover_waits_for_the_script(site, monkeypatch):
     pair = site.pair
     pair.run("schedule daily 03:00")

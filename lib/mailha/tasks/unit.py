@@ -26,6 +26,7 @@ from mailha.node.files import lock_holder
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
+from mailha.site import monitor_pause
 from mailha.steps import runner
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
@@ -119,7 +120,8 @@ def _is_active(machine: Machine) -> bool:
 
 
 def require_none_elsewhere(machine: Machine) -> None:
-    """Raise errors.Failed if a task is running on another node."""
+    """Raise errors.Failed if a task is running on another node, or `mailha run` on any node."""
+    monitor_pause.require_none(machine)
     for node, command in pacemaker.attributes(machine, TASK, TIMEOUT).items():
         if node != pacemaker.own_name(machine, TIMEOUT):
             raise errors.Failed(
