@@ -9,7 +9,7 @@ from two_machines import ADDRESS, AGENTS, LIBRARY
 from mailha.products import programs
 from mailha.services import contents
 from mailha.site import closed_ports, observation, senders
-from mailha.tasks.setup.steps import ports, program_settings
+from mailha.tasks.setup.steps import baseline, incoming, ports, program_settings
 from mailserver import recipe
 from twonode import layer
 from twonode.pair import INTERFACE, NETWORK
@@ -109,6 +109,40 @@ def test_standby_does_not_open_a_port_that_the_single_server_closes(machines, pa
     assert "line 4 of" in bob.sh(f"{SERVICES} start 2>&1")
     assert bob.sh(f"{SERVICES} stop; nft list ruleset") == ""
     assert bob.node.call(ports.remove) and bob.read(closed_ports.FILE) is None
+
+
+def test_name_server_cannot_connect_to_a_rehearsal(machines, pair):
+    alice, bob = machines.hosts
+    server, server6, bob6 = f"{NETWORK}.77", "2001:db8::77", "2001:db8::12"
+    for host, addresses in ((alice, (server, server6)), (bob, (ADDRESS, bob6))):
+        host.sh(f"""ip address add {addresses[0]}/24 dev {INTERFACE}
+ip address add {addresses[1]}/64 dev {INTERFACE} nodad
+python3 -c "import os, signal, socket
+servers = [socket.create_server(('', port), family=socket.AF_INET6, dualstack_ipv6=True)
+           for port in (25, 2224, 8025)]
+os.fork() or signal.pause()" >/dev/null 2>&1""")
+    for public, inside in ((2525, 25), (4190, 8025)):       # as a firewall does, and as Docker does
+        bob.sh(f"iptables -t nat -A PREROUTING -p tcp --dport {public} -j REDIRECT --to {inside}")
+
+    def connects(host, source, target, seconds=60):
+        return host.node.succeeds(["python3", "-c", "import socket; "
+                                   f"socket.create_connection({target}, {seconds}, {source, 0})"])
+
+    ways_in = [(server, (ADDRESS, 25)), (server, (bob.address, 2525)),
+               (server, (bob.address, 4190)), (server6, (bob6, 25))]
+    findings = baseline.RehearsalResults(nodes=[alice.address, bob.address], servers=[server],
+                                         networks=["172.18.0.0/16", "fd00::/64"])
+    incoming.PrepareLockout(bob.node, pair, findings).apply()
+    assert all(connects(alice, *way) for way in ways_in)
+
+    incoming.close(bob.node, pair.site.contents, findings)
+    assert not any(connects(alice, *way, seconds=0.3) for way in ways_in)
+    assert connects(alice, alice.address, (ADDRESS, 25)) and connects(bob, "::1", ("::1", 25))
+    assert connects(alice, server, (bob.address, 2224)) and connects(bob, ADDRESS, (server, 25))
+
+    for node in pair.nodes:
+        incoming.reopen(node)
+    assert all(connects(alice, *way) for way in ways_in)
 
 
 def test_no_client_of_today_is_locked_out(machines, pair):

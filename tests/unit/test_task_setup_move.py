@@ -12,6 +12,7 @@ from fake_pair.interruptions import kill
 from fake_pair.inventory import add_service
 from fake_pair.machine import BOOT_TIME
 from fake_pair.program_settings import ADJUSTED
+from fake_pair.rehearsal import TABLE
 
 from mailha.common import errors
 from mailha.pair.paths import BACKUP_SUFFIX
@@ -24,6 +25,7 @@ from mailha.tasks.setup.steps import accepted_mail
 
 DISK, PLACE = "/dev/mapper/san0", "/var/lib/mailha-disk"
 INBOX, MAIN_CF, SETTINGS = "/var/vmail/anna/new", "/etc/postfix/main.cf", "biff = no\n"
+GATEWAY = "203.0.113.53"
 SERVICES = {"dovecot.service": "dovecot_imapd", "postfix.service": "postfix"}
 
 
@@ -49,6 +51,7 @@ def single_server():
     add_service(pair.alice, "postfix.service", listens=["0.0.0.0:25"])
     add_service(pair.alice, "unbound.service")
     pair.alice.write(MAIN_CF, SETTINGS)
+    pair.alice.write("/etc/resolv.conf", f"nameserver {GATEWAY}\n")
     receive(pair, INBOX)
     receive(pair, "/var/spool/postfix/deferred")
     with pair.nodes() as (alice, bob):
@@ -99,7 +102,7 @@ def files_below(root):
 def assert_move_has_ended(pair):
     for machine in (pair.alice, pair.bob):
         assert not machine.glob("/run/systemd/system/*.d/*"), "clients are locked out"
-        for path in (state.PLAN, move.UNIT_FILE, contents.REHEARSAL):
+        for path in (state.PLAN, move.UNIT_FILE, contents.REHEARSAL, TABLE):
             assert machine.read(path) is None
 
 
@@ -176,6 +179,32 @@ def test_failed_rehearsal_leads_back_to_the_single_server(node):
     pair.cluster.broken["postfix", node] = "no such table"
     assert run_move(pair).startswith(f"postfix failed to start on {node}: no such table")
     assert_single_server(pair)
+
+
+def test_name_server_is_locked_out_whenever_the_copy_is_served():
+    pair, tables = single_server(), set()
+    pair.bob.missing_programs.add("nft")
+
+    def note_tables(kind, text):
+        for machine in (pair.alice, pair.bob):
+            if machine.files.exists(contents.REHEARSAL) and machine.is_active("postfix.service"):
+                tables.add(machine.read(TABLE))
+
+    pair.at_moment = note_tables
+    assert run_move(pair) == ""
+    [table] = tables
+    assert f"saddr {pair.bob.address} accept" in table and GATEWAY not in table
+    assert "nft" not in pair.bob.missing_programs and not pair.bob.is_active("nftables.service")
+    assert_pair(pair)
+
+
+def test_kernel_without_nftables_is_found_before_the_mail_stops():
+    pair = single_server()
+    pair.bob.children.answer(["nft"], code=1, stderr=b"Protocol not supported")
+    assert run_move(pair).startswith("nft cannot lock clients out on bob")
+    assert "StopSingleServer" not in pair.applied
+    pair.alice.write("/etc/resolv.conf", "nameserver 127.0.0.1\n")
+    assert run_move(pair) == ""
 
 
 def test_rollback_does_not_need_the_standby(steps):

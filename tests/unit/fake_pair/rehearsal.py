@@ -12,10 +12,26 @@ from fake_pair.registry import failure, notify, on, program, remote, run_unchang
 
 from mailha.services import contents, records
 from mailha.site.messages import SUBJECT
-from mailha.tasks.setup.steps import rehearsal
+from mailha.tasks.setup.steps import incoming, rehearsal
 
 run_unchanged("units.lacks_guard", "units.write_guards", "units.remove_guards")
 run_unchanged("accepted_mail.save", "ports.remove")
+
+TABLE = "/run/rehearsal.nft"
+"""Stands for the table in the kernel, which a reboot removes too."""
+
+
+@program("nft")
+def change_table(machine, command):
+    if command.arguments == [f"list table {incoming.TABLE}"]:
+        return machine.files.exists(TABLE)
+    if incoming.TABLE not in command.stdin:
+        return NotImplemented
+    if "chain" not in command.stdin:
+        machine.files.remove(TABLE)
+    elif "--check" not in command.arguments:
+        machine.write(TABLE, command.stdin)
+    return 0
 
 
 @program("python3", "-c", rehearsal.CONNECT)

@@ -24,7 +24,7 @@ def add_watchdog(machine):
 @remote("packages.install_named")
 def install(machine, names):
     for name in names:
-        machine.missing_programs.discard(name)
+        machine.missing_programs.discard("nft" if name == "nftables" else name)
         machine.add_unit(f"{name}.service")
 
 

@@ -51,6 +51,7 @@ from mailha.tasks.setup.steps import (
     accepted_mail,
     baseline,
     data,
+    incoming,
     kept,
     ports,
     program_settings,
@@ -161,6 +162,8 @@ def _steps_while_serving(
     if pair.site.address_command:
         yield routed.TryAddressCommand(pair, pair.site.address_command)
     yield baseline.Baseline(pair, results, plan.own, plan.network)
+    for node in pair.nodes:
+        yield incoming.PrepareLockout(node, pair, results)
     yield ports.CompareFirewalls(pair, may_close=plan.close_ports)
     # The first copy of the configuration is slow, so it runs while clients are still served.
     yield configuration.CopyConfiguration(pair.standby, pair)

@@ -25,7 +25,9 @@ class RehearsalResults:
     """The results that the steps of one rehearsal share.
 
     reached: the standard ports on which the standby can reach the single server.
-    allowed: the addresses that are not locked out.
+    nodes: the fixed and floating addresses, which are not locked out.
+    networks: the subnets of the containers, which are not locked out.
+    servers: the other addresses to which the site may connect. They must not connect to the site.
     exempt: the scopes of the containers that are not locked out.
     queues: the patterns of the queue directories.
     recipients: addresses that the single server accepts; empty if no test message is to be sent.
@@ -37,7 +39,9 @@ class RehearsalResults:
     """
 
     reached: list[int] = field(default_factory=list)
-    allowed: list[str] = field(default_factory=list)
+    nodes: list[str] = field(default_factory=list)
+    networks: list[str] = field(default_factory=list)
+    servers: list[str] = field(default_factory=list)
     exempt: list[str] = field(default_factory=list)
     queues: list[str] = field(default_factory=list)
     recipients: list[str] = field(default_factory=list)
@@ -46,6 +50,11 @@ class RehearsalResults:
     counts: dict[str, int] = field(default_factory=dict)
     starts: list[int] = field(default_factory=list)
     tests: list[tuple[int, int]] = field(default_factory=list)
+
+    @property
+    def has_exceptions(self) -> bool:
+        """True if systemd lets a part of the site communicate with a third machine."""
+        return bool(self.servers or self.exempt)
 
 
 class Baseline(Uncommitted):
@@ -79,15 +88,15 @@ class Baseline(Uncommitted):
             listed=self.site.contents.to_json(),
             timeout=configuration.SCAN_TIMEOUT,
         )
-        allowed = [*self.site.ips, *program_settings.fixed_addresses(self.pair)]
-        for node in self.pair.nodes:
-            allowed += _name_servers(node)
         servers = [
             address
             for address in (*servers, *containers["servers"])
             if not docker.is_container(address, containers["networks"])
         ]
-        self._findings.allowed = allowed + servers + containers["networks"]
+        self._findings.nodes = [*self.site.ips, *program_settings.fixed_addresses(self.pair)]
+        self._findings.networks = containers["networks"]
+        used = {*servers, *_name_servers(self.pair.active), *_name_servers(self.pair.standby)}
+        self._findings.servers = sorted(used.difference(self._findings.nodes))
         if servers or self._network:
             self._findings.recipients = []
         return "\n".join(self._remarks(servers)) or None
@@ -150,8 +159,8 @@ class Baseline(Uncommitted):
 
 
 def _name_servers(node: Node) -> list[str]:
-    """Return the addresses of a node's name servers, except those that name an interface."""
+    """Return a node's name servers, except those on its loopback or with an interface's name."""
     addresses = []
     for path in ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"):
         addresses += re.findall(r"(?m)^[ \t]*nameserver[ \t]+(\S+)", node.read(path) or "")
-    return [address for address in addresses if "%" not in address]
+    return [address for address in addresses if not re.search(r"%|^127\.|^::1$", address)]

@@ -20,8 +20,11 @@ from mailha.site.model import Pair
 from mailha.steps import drbd, packages
 from mailha.steps.state import Uncommitted
 
-NEVER_CLOSED = (22, 25, 2224, 3121, 5403, drbd.PORT)
-"""SSH and the cluster's ports; and SMTP, where an outdated list of senders would bounce mail."""
+MACHINE_PORTS = (22, 2224, 3121, 5403, drbd.PORT)
+"""SSH and the cluster's ports."""
+
+NEVER_CLOSED = (25, *MACHINE_PORTS)
+"""For SMTP, an outdated list of senders would bounce mail."""
 
 
 @remote("ports.closed_today")

@@ -3,11 +3,12 @@
 
 The resource agents are called directly, in the order in which Pacemaker will call them. So the
 cluster has no resources yet, and a rollback does not need the cluster. Apart from the systemd
-drop-ins that guard the units, a rehearsal only writes to /run and adds mounts, so a power cut
-undoes it.
+drop-ins that guard the units, a rehearsal only writes to /run and adds mounts and an nftables
+table, so a power cut undoes it.
 
 Clients are locked out by IPAddressDeny= on each unit. That works in both directions, so no message
-can leave either. SSH, Corosync and the firewall are not affected.
+can leave either. Name servers and databases are excepted, and the module `incoming` keeps them from
+connecting to the site. SSH, Corosync and the firewall's own rules are not affected.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from typing import Any, Mapping, Sequence
+from typing import Any, Mapping
 
 from mailha.common import errors
 from mailha.flow import delivery
@@ -30,7 +31,7 @@ from mailha.site.model import Pair, Site
 from mailha.site.units import ports_of
 from mailha.steps import docker, units, users
 from mailha.steps.state import Uncommitted
-from mailha.tasks.setup.steps import accepted_mail, data, routed
+from mailha.tasks.setup.steps import accepted_mail, data, incoming, routed
 from mailha.tasks.setup.steps.baseline import RehearsalResults
 from mailha.tasks.setup.steps.transfer import CopyState
 
@@ -83,13 +84,8 @@ def require_lockout(node: Node, peer: Node, address: str) -> None:
         )
 
 
-def lock_out(
-    node: Node, listed: Contents, allowed: Sequence[str], exempt: Sequence[str] = ()
-) -> None:
-    """Cut the site's units off from all but the allowed addresses, until end() or a reboot.
-
-    exempt: see RehearsalResults.
-    """
+def lock_out(node: Node, listed: Contents, findings: RehearsalResults) -> None:
+    """Let only the nodes connect to the site's units, until end() or a reboot."""
     directories = [
         f"{RUNTIME_UNITS}/{name}.d"
         for name in listed.guarded
@@ -100,14 +96,15 @@ def lock_out(
         directories.append(f"{RUNTIME_UNITS}/{docker.EVERY_SCOPE}.d")
     node.run(["mkdir", "-p", os.path.dirname(REHEARSAL), *directories])
     node.run(["touch", REHEARSAL])
-    addresses = " ".join(["localhost", *dict.fromkeys(allowed)])
+    incoming.close(node, listed, findings)
+    addresses = " ".join(["localhost", *findings.nodes, *findings.networks, *findings.servers])
     rules = f"IPAddressDeny=any\nIPAddressAllow=\nIPAddressAllow={addresses}\n"
     # Clients are waiting, so one command writes all files with the same text.
     for section in ("Service", "Socket", "Scope"):
         suffix = f".{section.lower()}.d"
         if files := [f"{path}/{LOCKOUT_DROP_IN}" for path in directories if path.endswith(suffix)]:
             node.run(["tee", *files], stdin=f"[{section}]\n{rules}")
-    for name in exempt:
+    for name in findings.exempt:
         node.write(f"{RUNTIME_UNITS}/{name}.d/{LOCKOUT_DROP_IN}", "[Scope]\nIPAddressDeny=\n")
     units.reload(node)
 
@@ -135,7 +132,7 @@ class Rehearse(Uncommitted):
         begin = data.clock(self.node)
         self._findings.starts.append(begin)
         self._record()
-        lock_out(self.node, self.site.contents, self._findings.allowed, self._findings.exempt)
+        lock_out(self.node, self.site.contents, self._findings)
         for resource in _resources(self.site):
             self._start(resource, begin)
         require_listeners(self.node, self.site.contents, begin)
@@ -403,6 +400,7 @@ def end(node: Node, site: Site) -> None:
             call_agent(node, resource, "stop")
         # A local connection may have started a unit through its socket.
         units.stop(node, site.contents.guarded)
+        incoming.reopen(node)
         # The units of an earlier rehearsal may no longer belong to the site.
         node.run(["find", RUNTIME_UNITS, "-name", LOCKOUT_DROP_IN, "-delete"])
         units.reload(node)
