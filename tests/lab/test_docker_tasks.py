@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
 
 from bare_machines import ADDRESS, STEPWISE, answer, drill, install_again, prompts
@@ -36,6 +38,14 @@ def traffic(lab):
         yield sent
 
 
+def has_answered(lab, node):
+    return succeeds(lab, node, """grep '"IMAP/POP3"' /run/mailha/docker.json""")
+
+
+def wait_for_status(lab, node, text):
+    wait_for(f"'{text}' in the status", lambda: text in words(task(lab, node, "status")))
+
+
 def test_setup_asks_for_a_test_mailbox_and_moves_a_project_in_roots_home(lab, traffic):
     mailbox = [["address of the test mailbox", PROBE], ["IMAP password", PASSWORD]]
     result = answer(lab, *mailbox, STEPWISE, ["^restart bob", "n"], ["^restart alice", "n"])
@@ -48,12 +58,27 @@ def test_drill_loses_no_message(lab, traffic):
     assert source_of_outgoing_mail(lab, "bob") == ADDRESS
 
 
+def test_ban_and_full_postfix_are_named(lab, traffic):
+    node = healthy(lab)
+    wait_for("the first banner", lambda: has_answered(lab, node))
+    inside = "nsenter --net --target $(docker inspect --format '{{.State.Pid}}' studio)"
+    rule = f"INPUT -s $({inside} ip route show default | cut -d ' ' -f 3) -j REJECT"
+    sh(lab, node, f"{inside} iptables -A {rule}")
+    wait_for_status(lab, node, "the container studio has banned this node's address 172.")
+    sh(lab, node, f"{inside} iptables -D {rule}")
+
+    limit = "docker exec studio sh -c 'postconf -F smtp/inet/process_limit={}; kill -HUP 1'"
+    sh(lab, node, limit.format(1))
+    with contextlib.closing(lab.connect(ADDRESS, 25, 30)):
+        wait_for_status(lab, node, "Postfix is full")
+    sh(lab, node, limit.format("-"))
+
+
 def test_hung_container_is_named_and_restarted(lab, traffic):
     node = healthy(lab)
-    wait_for("the first banner", lambda: succeeds(lab, node, "grep IMAP /run/mailha/docker.json"))
+    wait_for("the first banner", lambda: has_answered(lab, node))
     sh(lab, node, "pkill -STOP -x 'dovecot|imap-login'")
-    fault = "the container studio does not answer IMAP"
-    wait_for("the finding", lambda: fault in words(task(lab, node, "status")))
+    wait_for_status(lab, node, "the container studio does not answer IMAP")
     assert healthy(lab) == node
 
 
@@ -62,6 +87,14 @@ def test_flushed_firewall_does_not_leave_an_open_relay(lab, traffic):
     sh(lab, node, "nft flush ruleset")
     wait_for("Docker's rules", lambda: reply_to_relaying(lab) == 454)
     assert source_of_outgoing_mail(lab, node) == ADDRESS
+    sh(lab, node, "crm_resource --wait; crm_resource --cleanup")
+
+
+def test_flushed_forward_chain_does_not_leave_clients_cut_off(lab, traffic):
+    node = healthy(lab)
+    sh(lab, node, "iptables -P FORWARD DROP; iptables -F")
+    wait_for_status(lab, node, "Docker's FORWARD rules are gone")
+    traffic.flows("after Docker's restart")
     sh(lab, node, "crm_resource --wait; crm_resource --cleanup")
 
 

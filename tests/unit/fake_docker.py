@@ -28,12 +28,14 @@ class FakeDocker:
         labels = {"project": "suite", "project.working_dir": project, "oneoff": "False"}
         labels["project.config_files"] = "compose.yaml"
         network = {"NetworkID": "net", "IPAddress": f"172.18.0.{len(self.containers) + 2}"}
+        network["Gateway"] = "172.18.0.1"
         self.containers[name] = {
             "Id": hashlib.sha256(name.encode()).hexdigest(),
             "Names": [f"/{name}"],
             "State": "running",
             "Status": "Up 1 hour",
             "Error": "",
+            "Pid": 0,
             "Labels": {f"com.docker.compose.{key}": value for key, value in labels.items()},
             "Ports": [
                 {"IP": address, "PublicPort": port, "PrivatePort": port, "Type": "tcp"}
@@ -53,7 +55,7 @@ class FakeDocker:
             raise errors.Failed("Docker does not answer")
         for name, row in self.containers.items():
             if line == f"GET /containers/{row['Id']}/json":
-                return {**row, "State": {"Error": row["Error"]}}
+                return {**row, "State": {"Error": row["Error"], "Pid": row["Pid"]}}
             if line.startswith(f"POST /containers/{row['Id']}/"):
                 self.commands.append(f"{line.split('/')[3].partition('?')[0]} {name}")
                 row["State"] = "running"

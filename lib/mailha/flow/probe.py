@@ -367,12 +367,10 @@ def _name_containers(machine: Machine, site: contents.Contents, tests: Sequence[
     failed = [test for test in tests if test.state == CRITICAL]
     if not failed:
         return
-    history = health.ContainerHistory(machine)
-    # There is no time for more banners, so the monitor's findings stand in for them.
-    faults = [fault.text for fault in health.find_faults(machine, site, history, 0.0)]
+    faults = health.find_faults(machine, site)
     for test in failed:
-        test.text = "; ".join(dict.fromkeys([test.text, *faults, *history.since]))
-        test.remedy = "see 'docker ps --all' and 'docker logs NAME'"
+        test.text = "; ".join(dict.fromkeys([test.text, *(fault.describe() for fault in faults)]))
+        test.remedy = faults[0].remedy if faults else "see 'docker ps --all' and 'docker logs NAME'"
 
 
 def _improve_remedies(units: Sequence[contents.SiteUnit], tests: Sequence[Outcome]) -> None:

@@ -45,8 +45,9 @@ stop stops the units, and all other units in their packages. Processes that are 
 The agent does not connect to a service, so it does not notice one that hangs.
 
 If Docker is the mail server, the mailserver part also watches the containers. It restarts one that
-has been stopped for a minute, or has sent no banner for two. Its stop succeeds only when no
-container has a process.</longdesc>
+has been stopped for a minute, or that hangs. One that is full or slow, or has banned the node, is
+only "degraded". After a container's start, Postfix's queue is flushed when the filters listen. The
+stop succeeds only when no container has a process.</longdesc>
 <shortdesc lang="en">Runs the services or the jobs of a mail site</shortdesc>
 <parameters>
 <parameter name="part" required="0" unique-group="part">

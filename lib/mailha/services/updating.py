@@ -46,16 +46,17 @@ def monitor_unless_updating(call: Call, machine: Machine, monitor: Callable[[], 
     visible in crm_mon for minutes after the update.
     """
     try:
-        if not _is_announced(call, machine):
+        if not is_announced(call, machine):
             monitor()
             return
     except (errors.Failed, errors.NotRunning):
-        if not _is_announced(call, machine):
+        if not is_announced(call, machine):
             raise
     call.log.info("'mailha update' or 'mailha run' is at work, so the services are not checked")
 
 
-def _is_announced(call: Call, machine: Machine) -> bool:
+def is_announced(call: Call, machine: Machine) -> bool:
+    """Return True while the monitors are paused."""
     try:
         expires_at = machine.files.modified(ANNOUNCEMENT)
         return expires_at is not None and machine.clock.wall() < expires_at and not call.is_probe \

@@ -274,7 +274,7 @@ def _restart_dead_units(call: Call, machine: Machine, units: Sequence[SiteUnit])
         elif state.load == "loaded":
             to_restart.append(unit)
     names = [unit.name for unit in to_restart]
-    if names:
+    if names and not updating.is_announced(call, machine):      # a pause may just have begun
         call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; restarting")
         _systemctl(call, machine, "reset-failed", names)
         _systemctl(call, machine, "restart", names)
@@ -367,8 +367,9 @@ stop stops the units, and all other units in their packages. Processes that are 
 The agent does not connect to a service, so it does not notice one that hangs.
 
 If Docker is the mail server, the mailserver part also watches the containers. It restarts one that
-has been stopped for a minute, or has sent no banner for two. Its stop succeeds only when no
-container has a process.""",
+has been stopped for a minute, or that hangs. One that is full or slow, or has banned the node, is
+only "degraded". After a container's start, Postfix's queue is flushed when the filters listen. The
+stop succeeds only when no container has a process.""",
     parameters=(
         Parameter("part", Choice(*PARTS), default=SERVICES, unique_group="part",
                   short="which of the site's units to run",

@@ -96,7 +96,7 @@ def for_rehearsal(machine: Machine) -> dict[str, list[str]]:
     servers: set[str] = set()
     for container in running:
         name_servers.update(engine.inspect(machine, container, "HostConfig").get("Dns") or ())
-        if pid := engine.inspect(machine, container, "State").get("Pid"):
+        if pid := engine.first_pid(machine, container):
             servers |= configuration.connected_servers(machine, ["nsenter", f"-t{pid}", "--net"])
     resolvers = [
         f"docker-{container.id}.scope"

@@ -7,6 +7,9 @@ engine      Docker's API, and the processes of its containers
 traffic     the source address of outgoing mail, and the rule that keeps clients off Docker's proxy
 service     what site-services does before Docker starts, and after it has stopped
 banners     whether a container answers SMTP, IMAP or POP3
+diagnosis   why it does not: banned, full, slow or hung
+forwarding  whether Docker's firewall rules still lead clients to the containers
+flush       the flush of the mail queues after a container's start
 health      which containers are dead or hung
 storage     where the containers keep their data and their mail queues
 limits      what setup refuses, and `mailha check` reports

@@ -66,6 +66,12 @@ class Container(NamedTuple):
         return [network["IPAddress"] for network in self.networks if network.get("IPAddress")]
 
     @property
+    def gateway(self) -> str:
+        """The address from which this node connects to the first of its addresses."""
+        connected = [network for network in self.networks if network.get("IPAddress")]
+        return str(connected[0].get("Gateway", "")) if connected else ""
+
+    @property
     def public_ports(self) -> list[PublishedPort]:
         """The ports that other machines can reach."""
         return [port for port in self.ports if not port.address.startswith(_LOOPBACK)]
@@ -163,6 +169,11 @@ def _container(row: dict[str, Any]) -> Container:
 def inspect(machine: Machine, container: Container, section: str) -> dict[str, Any]:
     """Return one section of `docker inspect`; {} if the container is gone. Raises errors.Failed."""
     return request(machine, f"GET /containers/{container.id}/json").get(section) or {}
+
+
+def first_pid(machine: Machine, container: Container) -> int:
+    """Return the pid of a container's first process, or 0. Raises errors.Failed."""
+    return inspect(machine, container, "State").get("Pid") or 0
 
 
 def restart_policy(machine: Machine, container: Container) -> str:

@@ -8,23 +8,26 @@ starting, expect the PROXY protocol, or not be a mail server at all.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
-from typing import Iterator, NamedTuple, Sequence
+from typing import Any, Iterator, NamedTuple, Sequence
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
+from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
+from mailha.services import silence, updating
 from mailha.services.contents import Contents
-from mailha.site.docker import banners, engine, traffic
+from mailha.site.docker import banners, diagnosis, engine, flush, forwarding, traffic
 from mailha.site.docker.engine import Container
 
 FILE = "/run/mailha/docker.json"
 """The ContainerHistory."""
 
 STOPPED_LIMIT, HUNG_LIMIT = 60.0, 120.0
-"""Guarantee: the seconds after which a stopped or a hung container is restarted.
+"""Guarantee: the seconds after which a stopped container or a hung Docker is restarted.
 
-A backup script stops a container for a moment, and a container that starts is silent for a while.
+A backup script stops a container for a moment.
 """
 
 BANNER_INTERVAL = 30.0
@@ -42,12 +45,18 @@ class ContainerFault(NamedTuple):
 
     limit: the seconds after which the container is restarted, or Docker if there is no container.
         None if a restart is no remedy.
+    cause: it may change while the fault lasts.
     """
 
     text: str
     remedy: str
     limit: float | None = None
     container: Container | None = None
+    cause: str = ""
+
+    def describe(self) -> str:
+        """Return the text with the cause."""
+        return f"{self.text}: {self.cause}" if self.cause else self.text
 
 
 class ContainerHistory:
@@ -56,14 +65,20 @@ class ContainerHistory:
     answered: by container id, the protocols in which it has sent a banner.
     running: by container id, the pid of the Docker under which it was last seen running.
     since: when each present fault began, or was last acted upon.
-    monitored, asked: the last monitor, and the last one that has asked for the banners.
+    questions: by container id and protocol, the time of the last question and its Diagnosis.
+    starts: by container id, its last start.
+    forwarded: the address families whose firewall rules have been seen since Docker's start.
+    monitored: the last monitor.
     """
 
     def __init__(self, machine: Machine) -> None:
         self.answered: dict[str, list[str]] = {}
         self.running: dict[str, str] = {}
         self.since: dict[str, float] = {}
-        self.monitored = self.asked = -BANNER_INTERVAL
+        self.questions: dict[str, tuple[float, Sequence[Any] | None]] = {}
+        self.starts: dict[str, flush.ContainerStart] = {}
+        self.forwarded: list[str] = []
+        self.monitored = -BANNER_INTERVAL
         with contextlib.suppress(OSError, ValueError, TypeError, errors.Failed):
             vars(self).update(json.loads(machine.files.read(FILE)))
 
@@ -74,39 +89,83 @@ class ContainerHistory:
 
 
 def monitor(call: Call, machine: Machine, site: Contents) -> None:
-    """Restart the containers that are overdue.
+    """Flush the queues after a start, and restart the containers that are overdue.
 
     Raises errors.Degraded for a fault, and errors.Failed if Docker itself must be restarted.
     """
     history, now = ContainerHistory(machine), machine.clock.monotonic()
     if now - history.monitored >= FORGET_AFTER:
-        history.since, history.running = {}, {}
+        history.since, history.running, history.questions = {}, {}, {}
+    history.monitored, earlier = now, set(history.since)
+    try:
+        faults = _observe(call, machine, site, history)
+        _update_timers(history, faults, now)
+        for fault in _overdue(history, faults, now):
+            _recover(call, machine, history, fault)
+    finally:
+        history.save(machine)
+    # A fault that only one monitor has seen may be the administrator's `docker restart`.
+    if lasting := [fault for fault in faults if fault.text in earlier]:
+        text = ", ".join(dict.fromkeys(fault.describe() for fault in lasting))
+        raise errors.Degraded(text, remedy=lasting[0].remedy)
+
+
+def _observe(
+    call: Call, machine: Machine, site: Contents, history: ContainerHistory
+) -> list[ContainerFault]:
+    """Do the regular work, and return the present faults."""
     faults = []
     try:
         traffic.load(machine, site)
     except errors.Failed as error:
         faults.append(ContainerFault(f"cannot load {traffic.TABLE}", error.reason))
-    if history.since or now - history.asked >= BANNER_INTERVAL:
-        history.asked = now
-    seconds = call.time_left() / 3 if history.asked == now else 0.0
-    faults += find_faults(machine, site, history, seconds)
-    earlier = history.since
-    history.since = {fault.text: earlier.get(fault.text, now) for fault in faults}
-    history.monitored = now
+    try:
+        flush.note_starts(machine, history.starts)
+        flush.flush_if_due(call, machine, history.starts)
+        containers = engine.containers(machine)
+        faults += _read_faults(machine, site, history, containers)
+    except errors.Failed as error:
+        return [_silent_docker(machine, error)]
+    # A silent server takes most of a monitor's time, so a restart that is due comes first.
+    silent = _silent(history, containers)
+    is_cut_off = any(fault.limit and fault.container is None for fault in faults)
+    if not is_cut_off and not _overdue(history, faults + silent, history.monitored):
+        _ask(machine, history, containers, max(1.0, call.time_left() - diagnosis.MAX_DURATION))
+    return faults + _silent(history, containers)
+
+
+def _update_timers(history: ContainerHistory, faults: Sequence[ContainerFault], now: float) -> None:
+    """The time in which a container was only full, or before its last start, does not count."""
+    earlier, history.since = history.since, {}
     for fault in faults:
-        if fault.limit is None or now - history.since[fault.text] < fault.limit:
-            continue
-        if fault.container is None:
-            raise errors.Failed(fault.text, remedy=fault.remedy)
-        if call.time_left() > 2.5 * engine.TIMEOUT:
-            history.since[fault.text] = now
-            call.log.warning(f"{fault.text}; restarting it")
-            _restart(call, machine, fault.container)
-    history.save(machine)
-    # A fault that only one monitor has seen may be the administrator's `docker restart`.
-    if lasting := [fault for fault in faults if fault.text in earlier]:
-        text = ", ".join(dict.fromkeys(fault.text for fault in lasting))
-        raise errors.Degraded(text, remedy=lasting[0].remedy)
+        since = now if fault.limit is None else earlier.get(fault.text, now)
+        start = history.starts.get(fault.container.id) if fault.container else None
+        history.since[fault.text] = max(since, start["seen"]) if start else since
+
+
+def _overdue(
+    history: ContainerHistory, faults: Sequence[ContainerFault], now: float
+) -> list[ContainerFault]:
+    return [
+        fault
+        for fault in faults
+        if fault.limit is not None and now - history.since.get(fault.text, now) >= fault.limit
+    ]
+
+
+def _recover(
+    call: Call, machine: Machine, history: ContainerHistory, fault: ContainerFault
+) -> None:
+    if fault.container is None:
+        result = silence.recover(call, machine, fault.text)
+        if isinstance(result, errors.Degraded):
+            raise result
+        raise errors.Failed(fault.text, remedy=fault.remedy)
+    # A script may have paused the monitors while this one was running.
+    if call.time_left() > 2.5 * engine.TIMEOUT and not updating.is_announced(call, machine):
+        history.since[fault.text] = history.monitored
+        call.log.warning(f"{fault.describe()}; restarting it")
+        _restart(call, machine, fault.container)
 
 
 def _restart(call: Call, machine: Machine, container: Container) -> None:
@@ -117,25 +176,61 @@ def _restart(call: Call, machine: Machine, container: Container) -> None:
         call.log.warning(f"cannot restart {container.name}: {error}")
 
 
-def find_faults(
-    machine: Machine, site: Contents, history: ContainerHistory, seconds: float
-) -> list[ContainerFault]:
-    """Return the present faults, and add the answers to the history.
-
-    seconds: the time in which banners are requested.
-    """
-    deadline = machine.clock.monotonic() + seconds
+def find_faults(machine: Machine, site: Contents) -> list[ContainerFault]:
+    """Return the present faults. The monitor's last questions stand in for new ones."""
+    history = ContainerHistory(machine)
     try:
         containers = engine.containers(machine)
-        faults = list(_dead(machine, site, containers, _orphans(machine, history, containers)))
+        return _read_faults(machine, site, history, containers) + _silent(history, containers)
     except errors.Failed as error:
-        return [ContainerFault("Docker does not answer", str(error), HUNG_LIMIT)]
+        return [_silent_docker(machine, error)]
+
+
+def note_rules(machine: Machine, site: Contents) -> None:
+    """Record that Docker's start has brought its firewall rules. Raises errors.Failed."""
+    history = ContainerHistory(machine)
+    _lost_rules(machine, site, history, engine.containers(machine))
+    history.save(machine)
+
+
+def _read_faults(
+    machine: Machine, site: Contents, history: ContainerHistory, containers: Sequence[Container]
+) -> list[ContainerFault]:
+    """Return the faults that need no connection to a container. Raises errors.Failed."""
     history.answered = {
         container.id: history.answered.get(container.id, []) for container in containers
     }
-    for container in containers:
-        if container.is_running and machine.clock.monotonic() < deadline:
-            faults += _hung(machine, site, container, history.answered[container.id])
+    faults = _lost_rules(machine, site, history, containers)
+    faults += _dead(machine, site, containers, _orphans(machine, history, containers))
+    return faults
+
+
+def _silent_docker(machine: Machine, error: errors.Failed) -> ContainerFault:
+    load = silence.describe_load(machine, default_path(engine.UNIT))
+    limit = silence.HUNG_UNDER_LOAD_AFTER if load else HUNG_LIMIT
+    return ContainerFault("Docker does not answer", str(error), limit, cause=load)
+
+
+def _lost_rules(
+    machine: Machine, site: Contents, history: ContainerHistory, containers: Sequence[Container]
+) -> list[ContainerFault]:
+    """Docker is restarted only for rules that its last start has brought."""
+    if not any(container.is_running and container.mail_ports for container in containers):
+        return []
+    faults = []
+    for family in forwarding.families(site):
+        try:
+            missing = forwarding.find_missing(machine, family)
+        except errors.Failed:
+            continue
+        text = f"Docker's {missing} rules are gone from {family}tables, so clients cannot connect"
+        remedy = "do not let your firewall flush them"
+        if missing and family in history.forwarded:
+            faults.append(ContainerFault(text, remedy, limit=1.0))
+        elif missing:
+            faults.append(ContainerFault(text, f"{remedy}, and run 'systemctl restart docker'"))
+        elif family not in history.forwarded:
+            history.forwarded.append(family)
     return faults
 
 
@@ -204,30 +299,44 @@ def _dead(
         )
 
 
-def _hung(
-    machine: Machine, site: Contents, container: Container, answered: list[str]
-) -> Iterator[ContainerFault]:
-    for protocol in banners.PORTS:
-        cause = banners.ask(machine, container, protocol)
-        if cause and protocol in answered:
-            yield _fault(container, f"does not answer {protocol}", HUNG_LIMIT)
-            return
-        if cause and banners.is_awaited(container, protocol, cause):
-            yield _fault(container, f"has not opened its {protocol} port")
-        elif not cause and banners.is_cut_off(machine, container, protocol, site.address):
-            yield ContainerFault(
-                "Docker's firewall rules are gone, so clients cannot connect",
-                "do not let your firewall flush all rules",
-                limit=1.0,
-            )
-            return
-        if not cause and protocol not in answered:
-            answered.append(protocol)
-    if container.status.endswith("(healthy)") and _HEALTH_CHECK not in answered:
-        answered.append(_HEALTH_CHECK)
-    elif container.status.endswith("(unhealthy)") and _HEALTH_CHECK in answered:
-        # The check may need the Internet, and a restart would not bring that back.
-        yield _fault(container, "is unhealthy")
+def _ask(
+    machine: Machine, history: ContainerHistory, containers: Sequence[Container], seconds: float
+) -> None:
+    """Ask for the banners that are due. The oldest come first, because the time may run out."""
+    deadline = machine.clock.monotonic() + seconds
+    earlier, history.questions, due = history.questions, {}, []
+    for container, protocol in itertools.product(containers, banners.PORTS):
+        if container.is_running:
+            key = f"{container.id} {protocol}"
+            asked, finding = history.questions[key] = earlier.get(key, (-BANNER_INTERVAL, None))
+            if finding or history.monitored - asked >= BANNER_INTERVAL:
+                due.append((asked, key, container, protocol))
+    for _, key, container, protocol in sorted(due):
+        if machine.clock.monotonic() < deadline:
+            answered = history.answered[container.id]
+            finding = diagnosis.diagnose(machine, container, protocol, answered)
+            history.questions[key] = (history.monitored, finding)
+
+
+def _silent(history: ContainerHistory, containers: Sequence[Container]) -> list[ContainerFault]:
+    """Return what the last questions and the images' health checks have found."""
+    faults = []
+    for container in containers:
+        if not container.is_running:
+            continue
+        for protocol in banners.PORTS:
+            _, finding = history.questions.get(f"{container.id} {protocol}", (0.0, None))
+            if finding:
+                problem, cause, limit, remedy = finding
+                fault = _fault(container, problem, limit)
+                faults.append(fault._replace(cause=cause, remedy=remedy or fault.remedy))
+        answered = history.answered[container.id]
+        if container.status.endswith("(healthy)") and _HEALTH_CHECK not in answered:
+            answered.append(_HEALTH_CHECK)
+        elif container.status.endswith("(unhealthy)") and _HEALTH_CHECK in answered:
+            # The check may need the Internet, and a restart would not bring that back.
+            faults.append(_fault(container, "is unhealthy"))
+    return faults
 
 
 def _fault(container: Container, problem: str, limit: float | None = None) -> ContainerFault:

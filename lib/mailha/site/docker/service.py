@@ -68,6 +68,7 @@ def wait_until_ready(call: Call, machine: Machine, site: Contents) -> None:
         if not container.is_running and health.expected_ports(machine, site, container):
             if cause := engine.inspect(machine, container, "State").get("Error"):
                 raise errors.Failed(f"the container {container.name} cannot start: {cause}")
+    health.note_rules(machine, site)
     if late := banners.wait(machine, min(READY_TIMEOUT, call.time_left() - 30)):
         call.log.warning(f"{errors.join_names(late)} sends no banner yet")
 
