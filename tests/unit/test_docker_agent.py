@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from fake_docker import FakeDocker
@@ -12,6 +13,7 @@ from fake_machine import FakeUnit, Program, Script
 from test_site_services_agent import make  # noqa: F401
 
 from mailha.cluster import pacemaker
+from mailha.flow import delivery
 from mailha.node import namespaces
 from mailha.node.commands import ChildResult
 from mailha.services import contents, updating
@@ -285,6 +287,19 @@ def test_mail_does_not_wait_for_minutes_after_a_late_filter_listens(node, name):
     assert flushes_within(node, 30) == 0
     listen(node, name, 10024)
     assert flushes_within(node, 10) == 1
+
+
+def test_late_filter_does_not_fail_the_rehearsal(node, monkeypatch):
+    def is_queued(machine, queues, subject):
+        listen(node, "postfix", 10024)
+        return not any("postqueue" in ran.argv for ran in machine.children.ran)
+
+    run_in(node, "postfix", "master")
+    monkeypatch.setattr(delivery, "_connect", mock.MagicMock())
+    monkeypatch.setattr(delivery.time, "sleep", node.machine.clock.sleep)
+    monkeypatch.setattr(delivery.messages, "is_queued", is_queued)
+    outcome = delivery.send_test(node.machine, "", ADDRESS, "anna", [], [], has_containers=True)
+    assert outcome["code"] == 250
 
 
 def test_container_that_keeps_exiting_does_not_flush_for_ever(node):

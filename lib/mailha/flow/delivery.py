@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import re
 import secrets
 import time
@@ -18,6 +19,9 @@ from mailha.products.cyrus import users as cyrus
 from mailha.products.dovecot import doveadm
 from mailha.products.postfix import settings as postfix
 from mailha.site import messages
+from mailha.site.docker import flush
+
+LOG = logging.getLogger(__name__)
 
 SMTP_TIMEOUT = 90.0
 ARRIVAL_TIMEOUT = 60.0
@@ -61,6 +65,7 @@ def send_test(
     recipient: str,
     directories: Sequence[str],
     queues: Sequence[str],
+    has_containers: bool = False,
 ) -> dict[str, Any]:
     """Send a message through all filters; return the result and the names of its headers."""
     subject, since = f"{messages.SUBJECT}-{secrets.token_hex(8)}", time.time() - 2
@@ -77,8 +82,12 @@ def send_test(
     except OSError as error:
         return _refused(421, str(error))
 
+    starts: dict[str, flush.ContainerStart] = {}
+
     def is_queued() -> bool:
         time.sleep(0.3)
+        if has_containers:  # a rehearsal has no monitor, which would do this
+            flush.flush_if_due(machine, starts, LOG.debug)
         return messages.is_queued(machine, queues, subject)
 
     # Search twice, because one search can miss a message that moves within the queue.

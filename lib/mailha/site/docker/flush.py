@@ -11,9 +11,8 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from typing import Mapping, TypedDict
+from typing import Callable, TypedDict
 
-from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import flush_request
@@ -33,7 +32,7 @@ class ContainerStart(TypedDict):
     """The last start of a container.
 
     pid: that of its first process.
-    seen: when a monitor first saw that process.
+    seen: when that process was first seen.
     listeners: the ports and sockets for which the queues have been flushed.
     """
 
@@ -43,7 +42,7 @@ class ContainerStart(TypedDict):
     flushes: int
 
 
-def note_starts(machine: Machine, starts: dict[str, ContainerStart]) -> None:
+def _note_starts(machine: Machine, starts: dict[str, ContainerStart]) -> None:
     """Update the starts, which are listed by container id. Raises errors.Failed."""
     now, containers = machine.clock.monotonic(), engine.containers(machine)
     for removed in set(starts).difference(container.id for container in containers):
@@ -56,15 +55,21 @@ def note_starts(machine: Machine, starts: dict[str, ContainerStart]) -> None:
             starts[container.id] = ContainerStart(pid=pid, seen=now, listeners=[], flushes=flushes)
 
 
-def flush_if_due(call: Call, machine: Machine, starts: Mapping[str, ContainerStart]) -> None:
-    """Flush the queues if there is a new listener. After a failure, the next call tries again."""
+def flush_if_due(
+    machine: Machine, starts: dict[str, ContainerStart], log: Callable[[str], None]
+) -> None:
+    """Flush the queues if there is a new listener. If that fails, the next call tries again.
+
+    starts: what the earlier calls have seen. Raises errors.Failed if Docker does not answer.
+    """
+    _note_starts(machine, starts)
     due = []
     for start in starts.values():
         if machine.clock.monotonic() - start["seen"] < WATCH_FOR and start["flushes"] < MAX_FLUSHES:
             if new := _listeners(machine, start["pid"]).difference(start["listeners"]):
                 start["flushes"] += 1
                 due.append((start, new))
-    if due and _flush_all(call, machine):
+    if due and _flush_all(machine, log):
         for start, new in due:
             start["listeners"] += sorted(new)
 
@@ -87,23 +92,23 @@ def _read_table(machine: Machine, pid: int, name: str) -> str:
     return ""
 
 
-def _flush_all(call: Call, machine: Machine) -> bool:
+def _flush_all(machine: Machine, log: Callable[[str], None]) -> bool:
     """Flush the queue of each Postfix, in a container or on the node. Return True on success."""
-    flush_request.send(machine, call.log.warning, call.time_left() / 8)
+    flush_request.send(machine, log)
     is_flushed = True
     for identifier, process in engine.processes(machine):
         if process.command == "master" and machine.files.exists(f"/proc/{process.pid}/cwd/active"):
             try:
                 # A flush would also send the mail that the administrator keeps back.
-                if not _execute(call, machine, identifier, "postconf", "-h", "defer_transports"):
-                    _execute(call, machine, identifier, "postqueue", "-f")
-                    call.log.info(f"flushed the queue of the container {identifier[:12]}")
+                if not _execute(machine, identifier, "postconf", "-h", "defer_transports"):
+                    _execute(machine, identifier, "postqueue", "-f")
+                    log(f"flushed the queue of the container {identifier[:12]}")
             except errors.Failed as error:
-                call.log.warning(f"cannot flush the queue of a container: {error.reason}")
+                log(f"cannot flush the queue of a container: {error.reason}")
                 is_flushed = False
     return is_flushed
 
 
-def _execute(call: Call, machine: Machine, identifier: str, *command: str) -> bytes:
+def _execute(machine: Machine, identifier: str, *command: str) -> bytes:
     docker = ["docker", f"--host=unix://{engine.SOCKET}", "exec", "--user=0", identifier]
-    return machine.children.run([*docker, *command], timeout=call.time_left() / 6).stdout.strip()
+    return machine.children.run([*docker, *command], timeout=engine.TIMEOUT).stdout.strip()

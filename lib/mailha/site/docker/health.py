@@ -120,8 +120,7 @@ def _observe(
     except errors.Failed as error:
         faults.append(ContainerFault(f"cannot load {traffic.TABLE}", error.reason))
     try:
-        flush.note_starts(machine, history.starts)
-        flush.flush_if_due(call, machine, history.starts)
+        flush.flush_if_due(machine, history.starts, call.log.info)
         containers = engine.containers(machine)
         faults += _read_faults(machine, site, history, containers)
     except errors.Failed as error:

@@ -288,6 +288,7 @@ class Rehearse(Uncommitted):
                     recipient=recipient,
                     directories=self._directories,
                     queues=self._findings.queues,
+                    has_containers=engine.is_mail_server(self.site.contents),
                     timeout=messages.COUNT_TIMEOUT,
                 )
             )
