@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import subprocess
 
@@ -142,8 +143,10 @@ def test_postfix_moves_with_the_mail_only_after_a_yes(monkeypatch, typed, given,
     """An answers file from an earlier release has no such answer, which means no."""
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     monkeypatch.setattr(running_pair, "_has_postfix_outside", lambda pair: True)
-    pair, out = running(), io.StringIO()
-    running_pair.update(Terminal(out, out), questions.Questions(FakeMachine(), given), pair,
+    monkeypatch.setattr(running_pair, "require_unchanged", lambda pair: None)
+    monkeypatch.setattr(running_pair.unit, "reserved", lambda *_: contextlib.nullcontext())
+    machine, pair, out = FakeMachine(), running(), io.StringIO()
+    running_pair.update(machine, Terminal(out, out), questions.Questions(machine, given), pair,
                         dry_run=False)
     assert is_loaded(pair) == moves
     assert ("The MX record must point to 192.0.2.50" if moves else "/etc/mailha/one-node") \

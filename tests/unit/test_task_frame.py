@@ -21,6 +21,7 @@ from test_task_update import offering
 
 from mailha.cli import commands, main
 from mailha.console import questions
+from mailha.pair.node import LOG
 from mailha.pair.paths import DIRECTORY, KEY, KNOWN_HOSTS
 from mailha.pair.ssh import task_key
 from mailha.site import history
@@ -44,6 +45,14 @@ SETUP_MEMORY = [f"{DIRECTORY}/answers"]
 def terminal(monkeypatch):
     monkeypatch.setattr("getpass.getpass", lambda prompt: IMAP_PASSWORD)
     monkeypatch.setattr("os.isatty", lambda descriptor: True)
+
+
+@pytest.fixture(autouse=True)
+def log_level():
+    """Restore the level after --debug."""
+    level = LOG.level
+    yield
+    LOG.setLevel(level)
 
 
 def state(pair, ignored=()):
@@ -159,8 +168,7 @@ DRY_RUNS = [
 
 
 @pytest.mark.parametrize("make, line, typed", DRY_RUNS)
-def test_dry_run_changes_nothing(make, line, typed, caplog):
-    caplog.set_level("WARNING", "mailha")  # restores the level after --debug
+def test_dry_run_changes_nothing(make, line, typed):
     pair = make()
     before = state(pair)
     result = pair.run(line.replace(" ", " --dry-run ", 1), stdin=typed)
@@ -453,12 +461,11 @@ def test_journal_has_each_step_once_and_the_result():
         (two_machines, f"{SETUP} --debug"),
     ],
 )
-def test_traceback_reaches_the_journal(make, line, monkeypatch, caplog):
+def test_traceback_reaches_the_journal(make, line, monkeypatch):
     def faulty_code(kind, text):
         pair.at_moment = lambda kind, text: None
         raise ValueError(PASSWORD if "setup" in line else "a bug")
 
-    caplog.set_level("WARNING", "mailha")
     monkeypatch.delitem(registry.REPLACEMENTS, "mailha.agent.internal_error.location_of")
     pair = make()
     pair.at_moment = faulty_code
