@@ -20,6 +20,7 @@ from mailha.findings.readiness import readiness
 from mailha.node import documents
 from mailha.services.validation import START_FAILS
 from mailha.status import topics
+from mailha.sync.kept import OVERWRITTEN
 from mailha.sync.outdated import Outdated
 
 RELEASED = (Path(__file__).parent / "data/released-findings.txt").read_text().splitlines()
@@ -64,6 +65,17 @@ def test_old_configuration_is_alerted_and_blocks_no_switchover(pair, monkeypatch
     for command in "status", "check":
         assert '"old-configuration"' in call(pair.machine, command, "--json").out
     assert call(pair.machine, "switchover", "--dry-run").code == 0
+
+
+def test_overwritten_change_is_alerted_at_the_next_run(pair, monkeypatch):  # noqa: F811
+    reasons = {"config": f"bob keeps copies of locally changed files: /etc/aliases; {OVERWRITTEN}"}
+    monkeypatch.setattr(config_sync, "collect", lambda *_: reasons)
+    monkeypatch.setattr(config_sync, "confirm", lambda *_: None)
+    [subject] = pair.minutes(1)
+    assert "/etc/aliases" in subject
+    assert call(pair.machine, "switchover", "--dry-run", "--ignore", "config-sync").code == 0
+    reasons["config"] = ""
+    assert pair.minutes(11)[-1].startswith("all clear")
 
 
 def test_fault_of_the_active_node_does_not_keep_the_mail_there():

@@ -19,6 +19,7 @@ from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site.model import SYNC, is_mta
 from mailha.site.service import MailService
+from mailha.sync.kept import OVERWRITTEN
 
 BOUNCES_MAIL = "The server has no mailboxes on that node, and bounces all mail that reaches it."
 
@@ -42,6 +43,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from maintenance.find_problems(situation)
     yield from _resources(situation)
     yield from _old_configuration(situation)
+    yield from _overwritten(situation)
     yield from _units(situation)
     yield from _constraints(situation)
     yield from _corosync(situation)
@@ -194,12 +196,26 @@ def _sync_degraded(situation: Situation, failure: Failure) -> Iterator[Finding]:
     reason = facts.sync.get(failure.resource) if facts else None
     if reason is None:
         reason = f"{failure.reason} (as reported {failure.since or 'earlier'})"
+    elif OVERWRITTEN in reason:
+        return                  # see _overwritten()
     if reason:
         remedy = update_labels.REMEDY if update_labels.PAUSE_REASON in reason \
             else f"'mailha sync status' on {failure.node} shows the cause and what to do"
         yield Finding(catalog.SYNC_DEGRADED, WARNING,
                       f"'{failure.resource}' on {failure.node} is degraded: {one_line(reason)}",
                       "The next failover may fail.", remedy, resource=failure.resource)
+
+
+def _overwritten(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding if the active node has won a conflict. Do not wait for the next monitor."""
+    for node, facts in situation.facts.items():
+        for resource, reason in facts.sync.items():
+            if OVERWRITTEN in reason:
+                yield Finding(catalog.SYNC_OVERWRITTEN, WARNING,
+                              f"'{resource}' on {node} is degraded: {one_line(reason)}",
+                              "Mail for a user who exists only in a kept copy is rejected.",
+                              f"'mailha sync status' on {node} shows the cause and what to do",
+                              resource=resource)
 
 
 def _old_configuration(situation: Situation) -> Iterator[Finding]:

@@ -90,7 +90,8 @@ def problems(findings: Collection[Finding], *, was_fault: bool, is_updating: boo
             by_topic.setdefault(kind.topic, Problem(
                 kind.topic, weight or WARN, headline(finding),
                 _grace_period(finding, was_fault, is_updating),
-                is_confirmed=kind is catalog.MAIL_FLOW, is_fading=not weight,
+                is_confirmed=kind in (catalog.MAIL_FLOW, catalog.SYNC_OVERWRITTEN),
+                is_fading=not weight,
                 is_outage=is_outage(finding), lags=kind in _FROM_MONITORS))
     return list(by_topic.values())
 

@@ -46,6 +46,9 @@ DESCRIPTIONS = {REPLACED: "replaced", DELETED: "deleted",
 REVIEW_COMMAND = "mailha sync kept --open"
 """Lists the copies that need review, and the commands that end the warning."""
 
+OVERWRITTEN = "changes that were in use have been overwritten"
+"""Part of the sender's reason while an UNSENT or UNDELETED copy needs review."""
+
 MAX_PER_PATH = 10
 MAX_UNREVIEWED_PER_PATH = 100
 """The maximum number of copies per path that await review. The newest are kept."""

@@ -17,7 +17,7 @@ from mailha.common import errors
 from mailha.sync.cluster import set_attributes
 from mailha.sync.comparing import NEWER, WITHHELD
 from mailha.sync.control import Handler
-from mailha.sync.kept import REVIEW_COMMAND
+from mailha.sync.kept import OVERWRITTEN, REVIEW_COMMAND
 from mailha.sync.replica import IN_STEP, UNREACHABLE, Replica
 from mailha.sync.source import SyncSource
 
@@ -146,6 +146,8 @@ class SyncReport:
             path_list = f": {_format_paths(replica.waiting)}" if replica.waiting else ""
             messages.append(f"{node} keeps copies of locally changed files{path_list}; run "
                             f"'{REVIEW_COMMAND}' on {node}")
+        if replica.set_aside:
+            messages.append(OVERWRITTEN)
         return messages
 
     def _monitor(self, request: Mapping[str, Any]) -> str:

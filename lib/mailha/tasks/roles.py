@@ -93,7 +93,8 @@ def objection(
     ignored = {*ignored, *watch_settings.read(machine)[0].ignored}
     ready = readiness(safety.run_checks(machine, [], login=True).findings, target)
     for finding in ready.maintenance if target == view.active else ready.switchover:
-        name = CONFIG_SYNC if finding.kind is catalog.SYNC_DEGRADED else finding.check
+        is_sync = finding.kind in (catalog.SYNC_DEGRADED, catalog.SYNC_OVERWRITTEN)
+        name = CONFIG_SYNC if is_sync else finding.check
         if name not in ignored:
             place = finding.node and f"on {finding.node}: "
             override = "" if rules_out_takeover(finding) else f" (or --ignore {name})"
