@@ -38,8 +38,10 @@ from mailha.sync import (
     protocol,
     receiving,
 )
+from mailha.sync.kept import OVERWRITTEN
 from mailha.sync.pause import Pause
 from mailha.sync.replica import Replica
+from mailha.sync.reporting import SyncReport
 from mailha.sync.settings import SyncSettings
 from mailha.sync.source import SyncSource
 
@@ -223,6 +225,71 @@ def test_active_node_wins_a_conflict_and_a_copy_is_kept(stale, path, old, new, r
     stale.push()
     assert new in stale.alice.read(path) and new in stale.bob.read(path)
     assert stale.replica.set_aside == 1 and "carla" in stale.bob.read("/etc/passwd")
+
+
+def roll_back(pair, active):
+    """Make changes that reach both nodes, and then restore an earlier snapshot of alice."""
+    snapshot = f"{pair.alice.root}.snapshot"
+    if active == "bob":
+        pair.start(pair.bob)
+        pair.push()
+    shutil.copytree(pair.alice.root, snapshot, symlinks=True)
+    pair.change(getattr(pair, active))
+    assert pair.push() == []
+    shutil.rmtree(pair.alice.root)
+    os.rename(snapshot, pair.alice.root)
+    reboot(pair.alice)
+
+
+@pytest.mark.parametrize("active, alone", [("bob", True), ("alice", True), ("alice", False)])
+def test_snapshot_does_not_replace_newer_files(pair, active, alone):
+    roll_back(pair, active)
+    pair.start(pair.alice, alone=alone)
+    pair.alice.write("/etc/postfix/of-alice", "")
+    pair.alice.useradd("dora", 51002)
+    for _ in range(2):
+        assert {USERS, OLD, *NEW, "/etc/passwd", "/etc/hosts"} <= set(pair.push())
+        assert changes(pair.bob) == {True}
+    assert pair.start(pair.bob) == "" and pair.push() == [] and pair.replica.waiting == []
+    for node in pair.alice, pair.bob:
+        assert changes(node) == {True} and "dora" in node.read("/etc/passwd")
+        assert node.path("/etc/postfix/of-alice").exists()
+
+
+@pytest.mark.parametrize("active, has_served", [("alice", False), ("bob", False), ("bob", True)])
+def test_starting_node_gets_no_old_files_from_a_snapshot(pair, active, has_served):
+    roll_back(pair, active)
+    if has_served:
+        pair.start(pair.alice, alone=True)
+    assert pair.start(pair.bob) == "" and changes(pair.bob) == {True}
+    assert pair.push() == [] and pair.replica.waiting == [] and changes(pair.alice) == {True}
+
+
+def test_snapshot_catches_up_with_the_former_active_node(pair):
+    roll_back(pair, "bob")
+    assert pair.start(pair.alice) == "" and changes(pair.alice) == {True}
+    assert pair.push() == [] and pair.replica.waiting == []
+
+
+def test_change_after_a_snapshot_is_a_conflict_and_force_discards_the_rest(pair):
+    roll_back(pair, "alice")
+    pair.start(pair.alice)
+    pair.alice.append(USERS, "dora")
+    assert USERS not in pair.push() and pair.replica.waiting == [USERS]
+    assert OVERWRITTEN in " ".join(SyncReport(pair.source)._peer_messages(pair.replica))
+    assert pair.push(force=True) == pair.push() == [] and changes(pair.bob) == {False}
+
+
+@pytest.mark.parametrize("is_reply_lost", [False, True])
+def test_deliberate_revert_is_copied(pair, is_reply_lost):
+    pair.alice.write(USERS, "mistake")
+    if is_reply_lost:
+        pair.replica._link.reconcile(pair.source.places, pair.source.make_request(["/"], 0), 60)
+    else:
+        pair.push()
+        pair.start(pair.alice, alone=True)
+    pair.alice.write(USERS, "anna\n")
+    assert pair.push() == [] and pair.replica.waiting == [] and pair.bob.read(USERS) == "anna\n"
 
 
 def test_catch_up_keeps_a_repair_on_the_starting_node(pair):

@@ -30,6 +30,7 @@ pairing, peers                the key exchange and the list of peers
 generation                    which node may send
 catching_up, freshness        profile=site: a starting node first gets its peer's unsent changes
 outdated                      the record that a node runs with an old configuration
+snapshots                     recognize a sender that was restored from a snapshot
 receiving, installing         the receiver
 safe_paths                    file operations that do not follow symbolic links
 comparing, manifest           how the nodes differ, and the state they last agreed on

@@ -146,6 +146,23 @@ def acknowledge(machine: Machine, digest: str) -> None:
             _write_base(machine, base._replace(unsent=[]))
 
 
+def agreed_tables(machine: Machine) -> Tables:
+    """Return the entries that the peer has acknowledged. Raises errors.Failed."""
+    base = _read_base(machine)
+    tables = unsent_accounts.with_values(_combined(base.tables, base.pending), base.unsent or (),
+                                         local=False)
+    return {table: tables[table] for table in unsent_accounts.FILES}
+
+
+def mark_unsent_since(machine: Machine, agreed: Tables) -> None:
+    """Treat each difference from the peer's agreed_tables() as unsent. Raises errors.Failed."""
+    with _state_locked(machine):
+        base = _read_base(machine)
+        local = unsent_accounts.with_values(_combined(base.tables, base.pending), base.unsent or (),
+                                            local=True)
+        _write_base(machine, base._replace(unsent=unsent_accounts.after_export((), agreed, local)))
+
+
 def newer_files(machine: Machine) -> set[str]:
     """Return the files with unsent changes that the peer's export lacks."""
     with suppress(errors.Failed):           # the merge reports the error

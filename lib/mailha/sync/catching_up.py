@@ -27,6 +27,7 @@ from mailha.sync import (
     pause,
     peers,
     protocol,
+    snapshots,
 )
 from mailha.sync.comparing import NEVER, NEWER, WITHHELD
 from mailha.sync.generation import SyncState, locked
@@ -113,7 +114,9 @@ def send_unsent(machine: Machine, places: SyncPlaces, message: Mapping[str, Any]
     settings = cluster.configured_settings(configuration, resource, message["peer"])
     link = PeerLink(machine, peers.find(machine, message["node"]))
     request = _make_request(machine, settings, message["generation"], message["session"])
-    unsent = _unsent_paths(request, Manifest(machine, places))
+    manifest = Manifest(machine, places)
+    snapshots.add_base(machine, request, manifest)
+    unsent = _unsent_paths(request, manifest)
     if state.node != settings.node or state.generation < request.generation:
         # The peer has been active since, so this node's other files may be old.
         request.whole = frozenset(unsent)

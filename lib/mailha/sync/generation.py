@@ -172,7 +172,7 @@ class SyncState:
     generation: the newest generation seen.
     node: the node that sent with that generation.
     session: the number of the newest connection.
-    was_sender: True if this node was the last sender, or still has changes from that time.
+    was_sender: True if this node was the last sender, or has changes that the sender lacks.
     complete: True if this node, as the sender, has sent all files at least once. In that case, a
         file that is not in the manifest is an unsent change.
     Raises StateDamaged if the file is damaged, or errors.Failed if it cannot be read.
@@ -245,6 +245,11 @@ class SyncState:
         if self.was_sender and not self.complete:
             self.complete = True
             self._write()
+
+    def mark_unsent(self) -> None:
+        """Record that this node has changes that the sender lacks."""
+        self.was_sender = True
+        self._write()
 
     def reconciled(self) -> None:
         """Record that this node is in sync with the sender."""

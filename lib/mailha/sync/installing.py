@@ -80,8 +80,11 @@ class Installation:
                 with self._catch_errors(path):
                     self._rename(name, path)
             sync_to_disk(self._root, self._done)
+        revision = 0
+        if not self.wanted and not self._request.is_catch_up:   # otherwise files may still be old
+            revision = max(self._manifest.revision, self._request.revision, 1) + bool(self._done)
         self._manifest.agree({**self._comparison.equal, **self._done},
-                             confirmed=self._request.force,
+                             confirmed=self._request.force, revision=revision,
                              deleted=sum(path in self._done for path in self._comparison.lost))
 
     def _verified_entries(self) -> dict[str, SyncEntry]:

@@ -61,6 +61,9 @@ ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C", "HOME": "
 
 HIGHEST_GENERATION = 2 ** 53
 
+_IN_SELECTION = ("revision", "base", "base_accounts")
+"""The members of a request that travel in its "selection", where every release allows new ones."""
+
 
 @dataclass
 class SyncRequest:
@@ -84,6 +87,7 @@ class SyncRequest:
         reports which of them it lacks.
     force: True to ignore the limits on deletions, and to replace the peer's newer files.
     is_catch_up: True if the peer has asked for these files, because the mail is starting there.
+    revision, base, base_accounts: see mailha.sync.snapshots.
     """
 
     resource: str
@@ -101,13 +105,20 @@ class SyncRequest:
     entries: dict[str, SyncEntry] = field(default_factory=dict)
     unknown: frozenset[str] = frozenset()
     is_catch_up: bool = False
+    revision: int = 0
+    base: dict[str, str] = field(default_factory=dict)
+    base_accounts: dict[str, dict[str, str]] = field(default_factory=dict)
 
     def to_message(self) -> dict[str, Any]:
         """Return the request as a JSON object."""
         members = dict(vars(self))
         if not self.is_catch_up:
             del members["is_catch_up"]      # release 0.2.0 refuses unknown members
-        return {**members, "selection": self.selection.to_message(),
+        selection = self.selection.to_message()
+        for name in _IN_SELECTION:
+            if value := members.pop(name):
+                selection[name] = value
+        return {**members, "selection": selection,
                 "whole": sorted(self.whole), "unknown": sorted(self.unknown),
                 "entries": [entry._asdict() for entry in self.entries.values()]}
 
@@ -119,17 +130,19 @@ class SyncRequest:
             values: dict[str, Any] = {
                 **protocol.known_members((member.name for member in fields(cls)), message),
                 "selection": Selection.from_message(message.get("selection")),
+                **protocol.known_members(_IN_SELECTION, message["selection"]),
                 "entries": {entry.path: entry for entry in entries},
                 "whole": frozenset(message.get("whole", ())),
                 "unknown": frozenset(message.get("unknown", ()))}
             request = cls(**values)
             texts = [request.resource, request.node, *request.patterns, *request.packages,
-                     *request.packages.values(), *request.services, *request.needed]
+                     *request.packages.values(), *request.services, *request.needed,
+                     *request.base.values()]
             is_valid = all(isinstance(text, str) and text for text in texts) \
                 and all(path == EVERYTHING or is_valid_path(path)
                         for path in (*request.whole, *request.unknown)) \
                 and all(isinstance(number, int) and 0 <= number <= HIGHEST_GENERATION
-                        for number in (request.generation, request.session))
+                        for number in (request.generation, request.session, request.revision))
         except (TypeError, AttributeError):
             is_valid = False
         if not is_valid:

@@ -45,6 +45,8 @@ class Manifest:
     hooks: the commands that are pending after the installed changes.
     unshared: the paths that only this node had at the last comparison, such as files of its
         operating system. Any other path that is not replicated is new. None if they are unknown.
+    revision: counts the transfers that have changed a file; 0 if unknown. The receiver raises it,
+        and the sender copies it. See mailha.sync.snapshots.
     """
 
     def __init__(self, machine: Machine, places: SyncPlaces) -> None:
@@ -55,6 +57,7 @@ class Manifest:
         self._deleted: list[float] = []
         self.hooks: set[str] = set()
         self.unshared: set[str] | None = None
+        self.revision = 0
         try:
             content = machine.files.read(self._path, LARGEST)
         except FileNotFoundError:
@@ -104,7 +107,7 @@ class Manifest:
         self._write()
 
     def agree(self, agreed: Mapping[str, str | None], *, deleted: int = 0, confirmed: bool = False,
-              done: Iterable[str] = ()) -> None:
+              done: Iterable[str] = (), revision: int = 0) -> None:
         """Record the paths that are now identical on both nodes; None means deleted on both.
 
         The file is written only if its content changes.
@@ -112,13 +115,15 @@ class Manifest:
         deleted: the number of deletions to remember.
         confirmed: True if the administrator has confirmed all deletions.
         done: the hooks that have run.
+        revision: the new revision, if it is higher.
         Raises errors.Failed.
         """
         new = {path: fingerprint for path, fingerprint in agreed.items()
                if self._fingerprints.get(path, ()) != (() if fingerprint is None
                                                        else (fingerprint,))}
-        if new or self.hooks.intersection(done) or (confirmed and self._deleted):
-            self._apply_record({"agreed": new, "done": list(done)})
+        if new or self.hooks.intersection(done) or (confirmed and self._deleted) \
+                or revision > self.revision:
+            self._apply_record({"agreed": new, "done": list(done), "revision": revision})
             self._deleted = [] if confirmed else [
                 *self._deleted, *[self._machine.clock.wall()] * deleted]
             self._write()
@@ -141,7 +146,7 @@ class Manifest:
                 {"pending": {path: fingerprint}}
                 for path, fingerprints in self._fingerprints.items()
                 if len(fingerprints) > 1 for fingerprint in fingerprints),
-            {"hooks": sorted(self.hooks), "deleted": self._deleted}]
+            {"hooks": sorted(self.hooks), "deleted": self._deleted, "revision": self.revision}]
         if self.unshared is not None:
             records.append({"unshared": sorted(self.unshared)})
         bodies = (json.dumps(record, separators=(",", ":")).encode("ascii") for record in records)
@@ -166,6 +171,7 @@ class Manifest:
                 self._fingerprints[path] = (_NOTHING,)
         if "unshared" in record:
             self.unshared = set(record["unshared"])
+        self.revision = max(self.revision, record.get("revision", 0))
         self.hooks |= set(record.get("hooks", ()))
         self._deleted += record.get("deleted", ())
         for path, fingerprint in record.get("agreed", {}).items():

@@ -61,6 +61,7 @@ wanted: the files that the sender must still send.
 due: the commands (hooks) that the receiver has yet to run.
 skipped: the files of the sender's operating system that the receiver ignores.
 problems: the paths that the receiver could not change.
+revision: that of the receiver's manifest. Earlier releases do not send it.
 """
 APPLIED_ALL: Members = {**APPLIED, "conflicts": int, "unsent": int, "waiting": [str],
                         "crowded": str, "missing": [str]}

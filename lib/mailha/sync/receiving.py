@@ -27,7 +27,7 @@ from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import accounts, catching_up, freshness, outdated, pause, protocol, ssh
+from mailha.sync import accounts, catching_up, freshness, outdated, pause, protocol, snapshots, ssh
 from mailha.sync.comparing import AGREED, NEWER, NEWER_REASON, TreeComparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import ACCOUNTS, Hooks, run_pending
@@ -194,6 +194,7 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
         else:
             state.admit(request.generation, request.node)
         manifest, kept = Manifest(machine, places), KeptCopies(machine, places)
+        snapshots.adopt_older_base(machine, request, state, manifest)
         comparison = TreeComparison(machine, request, state, manifest)
         if state.was_sender and staging and accounts.FILE in comparison.changed:
             _classify_accounts(machine, request, comparison, staging)
@@ -215,6 +216,7 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
                 freshness.record_comparison(machine)
         answer = {"session": state.session, "differing": comparison.differences(),
                   "wanted": installation.wanted, "due": sorted(manifest.hooks),
+                  "revision": manifest.revision,
                   "problems": [{"path": path, "code": code, "reason": reason}
                                for path, (code, reason) in installation.problems.items()]}
         if comparison.skipped:

@@ -248,7 +248,8 @@ class Replica(threading.Thread):
         problems = {item["path"]: (item["code"], item["reason"]) for item in answer["problems"]}
         skipped = {*answer["skipped"],
                    *(path for path, (code, _) in problems.items() if code == WITHHELD)}
-        self._source.agree(self.node, request, {*problems, *answer["wanted"], *skipped}, skipped)
+        self._source.agree(self.node, request, {*problems, *answer["wanted"], *skipped}, skipped,
+                           int(answer.get("revision", 0)))
         self.problems = {**self._undecided_problems(request), **problems}
         if EVERYTHING in request.whole:
             self._source.record_newer(self.node, self.newer())

@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import threading
 import time
+from contextlib import suppress
 from typing import Callable, Collection, Iterable
 
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync import (accounts, freshness, node_identity, outdated, own_files, pause, selection,
-                         settings, withheld)
+                         settings, snapshots, withheld)
 from mailha.sync.exporting import AccountExporter
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.inotify import DirectoryWatcher
@@ -57,6 +58,7 @@ class SyncSource:
         self._manifest_lock = threading.Lock()
         self._agreed: dict[str, dict[str, str | None]] = {}
         self._fully_synced_peers: set[str] = set()
+        self._revision: int | None = None       # from the last reply
         self._exporter = AccountExporter(machine)
         self._last_current = outdated.last_current(machine, self.places)
         self._select(self.settings)
@@ -131,7 +133,7 @@ class SyncSource:
                               patterns, pause.versions(self.machine, patterns),
                               list(profile.services) if profile else [],
                               current_settings.apply_sysctl,
-                              whole=whole)
+                              whole=whole, revision=self._revision or 0)
         scan = scanner.scan(whole)
         request.set_entries(scan)
         if EVERYTHING in whole:
@@ -140,10 +142,13 @@ class SyncSource:
                        for path in selected.references)
             self.not_sent = {path: reason for path, reason in reasons if reason}
             request.needed = sorted(self.not_sent)
+            if self._revision is None and len(self.listeners) == 1:
+                with suppress(errors.Failed):   # agree() reports the error
+                    snapshots.add_base(self.machine, request, Manifest(self.machine, self.places))
         return request
 
-    def agree(self, node: str, request: SyncRequest, failed: set[str], skipped: Collection[str] = ()
-              ) -> None:
+    def agree(self, node: str, request: SyncRequest, failed: set[str],
+              skipped: Collection[str] = (), revision: int = 0) -> None:
         """Record in the manifest which versions all peers have, after a reply from `node`.
 
         If this node later becomes the standby, a file that differs from the manifest is recognised
@@ -154,7 +159,9 @@ class SyncSource:
 
         failed: the paths in the request that are not in sync on the peer.
         skipped: those failed paths that the peer does not need.
+        revision: the revision of the peer's manifest.
         """
+        self._revision = revision
         with self._manifest_lock:
             try:
                 with locked(self.machine, self.places):
@@ -162,7 +169,7 @@ class SyncSource:
                     synced = self._agreed_by_all(node, {
                         **dict.fromkeys(self.withheld.keys() - failed),
                         **request.fingerprints(manifest.paths(), failed)})
-                    manifest.agree(synced)
+                    manifest.agree(synced, revision=revision)
                     manifest.set_unshared(set(skipped), is_complete=EVERYTHING in request.whole)
                     if EVERYTHING in request.whole and failed.issubset(skipped):
                         self._fully_synced_peers.add(node)
