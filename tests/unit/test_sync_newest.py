@@ -37,6 +37,7 @@ from mailha.sync import (
     peers,
     protocol,
     receiving,
+    sending,
 )
 from mailha.sync.kept import OVERWRITTEN
 from mailha.sync.pause import Pause
@@ -317,6 +318,16 @@ def test_warning_ends_if_the_returning_node_has_no_changes(pair):
 def test_failover_warns_if_the_sender_has_announced_unsent_changes(pair):
     pair.is_behind = True
     assert "it was offline" in pair.start(pair.bob, alone=True)
+
+
+def test_failover_warns_if_the_standby_could_not_install_a_change(pair):
+    assert not sending.lacks_changes(pair.replica)
+    pair.bob.write(f"{pair.bob.places.kept}/etc/postfix", "")  # no copy can be kept
+    pair.alice.append(USERS, "carla")
+    pair.replica._send(pair.source.make_request(["/"], 0), compare=True)
+    assert list(pair.replica.problems) == [USERS]
+    pair.is_behind = sending.lacks_changes(pair.replica)
+    assert "could not get later changes" in pair.start(pair.bob, alone=True)
 
 
 def test_paused_peer_sends_nothing(stale):

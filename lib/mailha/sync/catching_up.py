@@ -29,7 +29,7 @@ from mailha.sync import (
     protocol,
     snapshots,
 )
-from mailha.sync.comparing import NEVER, NEWER, WITHHELD
+from mailha.sync.comparing import LEFT_ALONE
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.link import PeerLink, SyncRequest, within
 from mailha.sync.manifest import Manifest
@@ -180,5 +180,5 @@ def _send(machine: Machine, places: SyncPlaces, link: PeerLink, request: SyncReq
     if accounts.FILE in request.entries.keys() - failed:
         accounts.acknowledge(machine, request.entries[accounts.FILE].digest)
     for problem in answer["problems"]:
-        if problem["code"] not in (NEVER, NEWER, WITHHELD):
+        if problem["code"] not in LEFT_ALONE:
             raise errors.Failed(f"{problem['path']}: {problem['reason']}")

@@ -68,6 +68,9 @@ NEVER = "never"
 NEWER = "newer"
 """The problem code for a path that is left alone because this node has the newer version."""
 
+LEFT_ALONE = (NEVER, NEWER, WITHHELD)
+"""The problem codes that do not mean that this node lacks a change."""
+
 MIN_DELETION_LIMIT = 10
 """This many paths may always be deleted within DELETION_WINDOW."""
 MAX_DELETION_LIMIT = 100

@@ -18,6 +18,7 @@ from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 from mailha.node.systemd import notify, watchdog_interval
 from mailha.sync import freshness, peers
+from mailha.sync.comparing import LEFT_ALONE
 from mailha.sync.control import ControlServer
 from mailha.sync.replica import Replica
 from mailha.sync.reporting import LAG_THRESHOLD, SyncReport
@@ -84,7 +85,7 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
             source.export_accounts()
             source.drain()
             for replica in report.replicas:
-                is_behind = replica.age() > (0.0 if replica.trouble else LAG_THRESHOLD)
+                is_behind = lacks_changes(replica)
                 if announced.get(replica.node) != is_behind:
                     announced[replica.node] = is_behind
                     _announce(source, replica, is_behind=is_behind)
@@ -101,6 +102,13 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         server.close()
     finally:
         lock.release()
+
+
+def lacks_changes(replica: Replica) -> bool:
+    """Return True if a change is overdue on a peer, or if the peer could not install one."""
+    if any(code not in LEFT_ALONE for code, _ in replica.problems.values()):
+        return True
+    return replica.age() > (0.0 if replica.trouble else LAG_THRESHOLD)
 
 
 def _pairing_signature(source: SyncSource) -> object:
