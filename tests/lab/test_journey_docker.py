@@ -80,17 +80,16 @@ def test_power_cut_leaves_a_new_image_and_the_mailboxes_usable(lab, traffic):
     assert log_in(lab, ANNA, PASSWORD).select("INBOX")[0] == "OK"
 
 
-def test_compose_down_and_up_work_in_maintenance_mode(lab, traffic):
+def test_failed_update_script_keeps_the_monitors_paused_until_one_succeeds(lab, traffic):
     assert healthy(lab) == "bob" and not has_containers(lab, "alice")
-    sh(
-        lab,
-        "bob",
-        f"""crm_attribute --name maintenance-mode --update true
-        cd {CLUB_DIRECTORY}; docker-compose down
-        sed -i s/suite:1/suite:2/ docker-compose.yml; docker-compose up -d
-        crm_resource --cleanup; crm_attribute --name maintenance-mode --delete""",
-    )
-    traffic.flows("after the maintenance")
+    down = f"cd {CLUB_DIRECTORY}; docker-compose down; exit 7"
+    result = task(lab, "bob", "run", "--", "sh", "-c", down)
+    assert result.returncode == 7 and "club-dovecot" in result.stderr
+    assert "[monitors-paused]" in words(task(lab, "bob", "status"))
+    up = f"cd {CLUB_DIRECTORY}; sed -i s/suite:1/suite:2/ docker-compose.yml; docker-compose up -d"
+    succeed(lab, "bob", "run", "--", "sh", "-ec", up)
+    assert "[monitors-paused]" not in words(task(lab, "bob", "status"))
+    traffic.flows("after the update")
     assert source_of_outgoing_mail(lab, "bob") == ADDRESS
 
 
