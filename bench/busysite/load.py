@@ -49,14 +49,32 @@ while [ "$(find incoming active -type f -print -quit 2>/dev/null)" ]; do sleep 0
 """
 """A script that returns when Postfix has tried to deliver each message."""
 
+_FILL_QUEUE = f"""
+smtp-source -l 500 -f anna@shop.example -t friend@elsewhere.example 127.0.0.1
+cd /var/spool/postfix
+until [ "$(find deferred -type f)" ]; do sleep 0.1; done
+runuser -u postfix python3 <<'END'
+import os, pathlib, shutil
+originals = {{part: next(pathlib.Path(part).glob("*/*")) for part in ("defer", "deferred")}}
+for number in range(1, {DEFERRED}):
+    copies = {{part: shutil.copy2(path, "saved/" + part) for part, path in originals.items()}}
+    queue_id = "%X0000%X" % (number % 16, os.stat(copies["deferred"]).st_ino)
+    for part, copy in copies.items():
+        directory = pathlib.Path(part, queue_id[0])
+        directory.mkdir(0o700, exist_ok=True)
+        os.rename(copy, directory / queue_id)
+END
+sync -f .
+postqueue -j | wc -l
+"""
+"""A script that copies one deferred message, under valid queue ids. SMTP would take minutes."""
+
 
 def fill_queue(pair: Pair) -> None:
-    """Queue DEFERRED messages for another domain."""
-    send = f"smtp-source -d -s 16 -l 500 -m {DEFERRED} -t friend@elsewhere.example 127.0.0.1"
-    # This is not measured, so the disk need not flush each message.
-    remount = 'mount -o remount,{} "$(findmnt -fno TARGET /dev/san-mail)"'
-    steps = [remount.format("nobarrier"), send, WAIT_FOR_QUEUE, remount.format("barrier")]
-    sh(pair.lab, pair.wait_until_idle(), "\n".join(steps))
+    """Queue DEFERRED messages for another domain. Raises NotMeasured."""
+    queued = int(sh(pair.lab, pair.wait_until_idle(), _FILL_QUEUE))
+    if queued < DEFERRED:
+        raise NotMeasured(f"{pair.title}: the queue has only {queued} messages")
 
 
 @contextlib.contextmanager
