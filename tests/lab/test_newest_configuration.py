@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node that has missed changes starts the mail, in a pair that `mailha setup` has made."""
+"""A node that has missed changes starts the mail, in a pair of release 1.1 that was updated."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import pytest
 from bare_machines import booted, message_arrives, set_up_unattended, wait_for_end_of_fencing
 from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
 from mirrored import active, other, task
+from twonode import package
 from waiting import wait_for
 from whole_sites import (
     power_cut,
@@ -25,6 +26,8 @@ from whole_sites import (
 
 pytestmark = pytest.mark.release
 
+RELEASE_1_1 = "34698dcf"
+
 MAILBOXES = "/etc/postfix/mailboxes"
 HASHED = f"postmap {MAILBOXES}; postconf virtual_mailbox_maps=hash:{MAILBOXES}; postfix reload"
 
@@ -32,7 +35,11 @@ HASHED = f"postmap {MAILBOXES}; postconf virtual_mailbox_maps=hash:{MAILBOXES}; 
 @pytest.fixture(scope="module")
 def lab(image):
     with site("n", FOR_TOWN, SHOP + HASHED) as lab:
+        for node in lab.plan.nodes:
+            lab.install(node, package.ensure(lab.plan.suite, commit=RELEASE_1_1))
         assert set_up_unattended(lab).returncode == 0
+        lab.reinstall()
+        sh(lab, "alice", "crm_resource --restart --resource dovecot_config")
         yield lab
 
 
