@@ -20,10 +20,17 @@ printf 'Subject: old\\n\\nx\\n' | sendmail anna
 printf 'Subject: waiting\\n\\nx\\n' | exim4 -odq far@elsewhere.example
 """
 
+# The test's sender keeps its connection. From the eleventh message on, Exim would deliver only in
+# its next queue run, within half an hour.
+DELIVER_AT_ONCE = """
+echo 'smtp_accept_queue_per_connection = 0' >>/etc/exim4/exim4.conf.localmacros
+update-exim4.conf; systemctl restart exim4
+"""
+
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("u", FOR_SCHOOL, SCHOOL + ADMINISTRATOR) as lab:
+    with site("u", FOR_SCHOOL, SCHOOL + DELIVER_AT_ONCE + ADMINISTRATOR) as lab:
         yield lab
 
 
