@@ -163,3 +163,9 @@ def test_regular_switchover_waits_for_the_script(site, monkeypatch):
 @pytest.mark.parametrize("line", ["run", "run --", "run --resume -- true"])
 def test_wrong_usage(site, line):
     assert site.pair.run(line).code == 2
+
+
+def test_journal_names_the_script_and_its_exit_code_but_no_argument(site):
+    site.run(code=3)
+    assert "./restore.sh has exited with 3" in site.alice.journal
+    assert "secret" not in " ".join(site.alice.journal)

@@ -11,6 +11,7 @@ import argparse
 from mailha.agent.values import Invalid
 from mailha.cluster import pacemaker
 from mailha.common import errors
+from mailha.console import journal
 from mailha.console.command_line import remainder
 from mailha.console.terminal import Terminal
 from mailha.node.foreground import ForegroundProgram
@@ -122,7 +123,9 @@ def _run_paused(machine: Machine, terminal: Terminal, command: list[str]) -> int
         pause = monitor_pause.begin(machine, errors.one_line(command[0]))
         try:
             _require_no_task(machine)  # of two that begin at once, at least one sees the other
+            journal.log(pause.describe())
             code = script.run(renew)
+            journal.log(f"{pause.program} has exited with {code}")
         finally:
             _conclude(machine, terminal, pause, has_failed=bool(code) or script.was_interrupted)
     return code
