@@ -4,6 +4,7 @@
 import io
 
 import pytest
+from twonode.linux import FS_IOC_SHUTDOWN, FS_SHUTDOWN_FLAGS_NOLOGFLUSH
 
 from mailha.common import errors
 from mailha.console import terminal
@@ -58,9 +59,9 @@ def test_disk_is_erased_only_with_the_contents_that_were_confirmed(machines, mon
         step.apply()
 
 
-POWER_CUT = """python3 -c 'import fcntl, os, struct
-fcntl.ioctl(os.open("/mnt", os.O_RDONLY), 0x8004587d, struct.pack("I", 2))'"""
-"""FS_IOC_SHUTDOWN, without a flush of the journal."""
+POWER_CUT = f"""python3 -c 'import fcntl, os, struct
+flags = struct.pack("I", {FS_SHUTDOWN_FLAGS_NOLOGFLUSH})
+fcntl.ioctl(os.open("/mnt", os.O_RDONLY), {FS_IOC_SHUTDOWN}, flags)'"""
 
 
 def test_message_that_a_server_without_agent_does_not_flush_survives_a_power_cut(machines):

@@ -50,8 +50,7 @@ def find(machine: Machine, service: Service, error: BadBanner) -> errors.Degrade
         return _judge_reply(error)
     if not error.is_connected and (ban := find_ban(machine, service.name, error.address)):
         return ban
-    max_tasks = machine.cgroups.attribute(cgroup, "pids.max")
-    if max_tasks.isdigit() and max_tasks == machine.cgroups.attribute(cgroup, "pids.current"):
+    if max_tasks := silence.reached_task_limit(machine, cgroup):
         return Obstacle(
             f"{service.name} is full: {service.unit} has reached TasksMax ({max_tasks})",
             remedy="raise it with 'systemctl set-property'",

@@ -110,6 +110,14 @@ def describe_load(machine: Machine, cgroup: str = "") -> str:
     return ""
 
 
+def reached_task_limit(machine: Machine, cgroup: str) -> str:
+    """Return a control group's limit of tasks if the group has reached it, and otherwise ""."""
+    limit = machine.cgroups.attribute(cgroup, "pids.max")
+    if limit.isdigit() and limit == machine.cgroups.attribute(cgroup, "pids.current"):
+        return limit
+    return ""
+
+
 def limit_monitor(call: Call, machine: Machine, monitor: Callable[[], None]) -> None:
     """Run a monitor. If a recurring one runs out of time, treat that as silence."""
     if not call.is_recurring:

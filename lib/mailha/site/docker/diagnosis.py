@@ -87,8 +87,7 @@ def _explain(
             return f"{process.command} is stopped by a signal", DEAD_LIMIT
     if cause := _ask_master(machine, processes, protocol):
         return cause, None
-    max_tasks = machine.cgroups.attribute(cgroup, "pids.max")
-    if max_tasks.isdigit() and max_tasks == machine.cgroups.attribute(cgroup, "pids.current"):
+    if max_tasks := silence.reached_task_limit(machine, cgroup):
         return f"it is full: it has reached pids_limit ({max_tasks})", None
     if inside in ("closed", "reset"):  # a hung server closes no connection
         return "it seems full, and disconnects new clients", None
