@@ -249,3 +249,14 @@ def test_lost_quotas_and_mount_options_are_reported(capsys):
     output = " ".join("".join(capsys.readouterr()).split())
     assert "/home/a loses the mount option nosuid" in output
     assert "quotas of /home/a do not move" in output
+
+
+def test_resumed_setup_does_not_describe_the_disks_again(monkeypatch, capsys):
+    monkeypatch.setattr(disk_questions.DiskQuestions, "_validate", lambda *_, limit: "")
+    answers = questions.Questions(FakeMachine(), None)
+    answers.remember("disk", "/dev/san")
+    answers.is_resumed = True
+    nodes = [ScriptedNode("alice"), ScriptedNode("bob")]
+    disks = disk_questions.DiskQuestions(terminal.standard(), answers, nodes, [None], "")
+    assert disks._ask_disks({}, {"alice": {}, "bob": {}}, ["/var/vmail"], False) == ["/dev/san"]
+    assert capsys.readouterr().out == ""

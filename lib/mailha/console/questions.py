@@ -106,6 +106,10 @@ class Questions:
             return self.remember(name, answer)
         return self.remember(name, self.ask_once(text, default, check, listed))
 
+    def will_ask(self, name: str, check: Check, reuse: bool) -> bool:
+        """Return True if ask() would prompt, so that the question needs its explanation."""
+        return not self.is_unattended and not self._is_answered(name, check, reuse)
+
     def _is_answered(self, name: str, check: Check, reuse: bool) -> bool:
         """Return True if the remembered answer is used without a question."""
         if name not in self._remembered or self.is_unattended or self._has_failed:

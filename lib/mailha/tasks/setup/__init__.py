@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The task `mailha setup`. Begin with session, which decides between these four jobs:
+"""The task `mailha setup`. Begin with session, which reads the phase, and chooses a job:
 
 create a pair       new_pair asks, plan prepares the machines, move migrates the site
 add to a pair       running_pair asks, extend plans

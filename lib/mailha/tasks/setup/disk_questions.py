@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Mapping, Sequence
 
 from mailha.common import errors
@@ -189,13 +190,14 @@ class DiskQuestions:
                 f"{size}, the same serial number on both machines; choose it only "
                 "if you know that it is one disk"
             )
-        if not reuse and not self._questions.is_unattended:
+        check = partial(self._validate, self._hosts, limit=len(directories))
+        if self._questions.will_ask("disk", check, reuse):
             self._show_choices(choices, free, directories)
         names = self._questions.ask(
             "disk",
             "disk for the mail; it is formatted only after you confirm the last question",
             default,
-            lambda text: self._validate(self._hosts, text, len(directories)),
+            check,
             reuse=reuse,
             listed=[*choices],
         ).split()
@@ -320,7 +322,8 @@ class DiskQuestions:
         self, host: Node, free_disks: Mapping[str, str], limit: int, reuse: bool
     ) -> list[str]:
         """Ask for the disks of one machine that DRBD will mirror."""
-        if free_disks and not reuse and not self._questions.is_unattended:
+        check = partial(self._validate, [host], limit=limit)
+        if free_disks and self._questions.will_ask(f"disk.{host.name}", check, reuse):
             self._terminal.say(
                 f"Free on {host.name} (in a volume group, setup takes as much space "
                 "as the other machine has, unless you add a size, as in vg0:500G):"
@@ -330,7 +333,7 @@ class DiskQuestions:
             f"disk.{host.name}",
             f"disk or partition of {host.name} for the mail",
             next(iter(free_disks), ""),
-            lambda text: self._validate([host], text, limit),
+            check,
             reuse=reuse,
             listed=[*free_disks],
         ).split()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The phases of a new pair: ask, prepare the standby, test the fencing, format, and migrate."""
+"""Create a pair: ask, prepare the standby, test the fencing, format, and migrate."""
 
 from __future__ import annotations
 
@@ -39,6 +39,7 @@ from mailha.tasks.setup.change_questions import MORE, ChangeQuestions
 from mailha.tasks.setup.consent import Consent
 from mailha.tasks.setup.keeping import KEPT, Keeping
 from mailha.tasks.setup.other_node import read_pair
+from mailha.tasks.setup.phase import Phase
 from mailha.tasks.setup.site_questions import SiteQuestions
 from mailha.tasks.setup.steps import data, kept, node_timeout
 from mailha.tasks.setup.steps.sbd import require_armed
@@ -63,23 +64,21 @@ class NewPairSetup:
         self._consent = Consent(machine, questions)
         self.migrating: Node | None = None
 
-    def run(self, nodes: Sequence[Node], *, dry_run: bool, debug: bool) -> None:
-        """Ask all questions, and run all phases.
+    def run(self, nodes: Sequence[Node], phase: Phase, *, dry_run: bool, debug: bool) -> None:
+        """Ask all questions, and carry out the plan.
 
         nodes: both machines, with this one first.
         """
         with contextlib.nullcontext() if dry_run else self._consent.resumed():
-            self._begin(nodes, dry_run=dry_run, debug=debug)
+            self._begin(nodes, phase, dry_run=dry_run, debug=debug)
         if self.migrating:
             self.finish(self.migrating, nodes)
 
-    def _begin(self, nodes: Sequence[Node], *, dry_run: bool, debug: bool) -> None:
-        """Run all phases up to the start of the migration."""
+    def _begin(self, nodes: Sequence[Node], phase: Phase, *, dry_run: bool, debug: bool) -> None:
+        """Do everything up to the start of the migration."""
         links = self._check_machines(nodes)
         setup_id = public_key(self._machine).split()[1]
         cluster_steps = plan.cluster_steps(nodes, links)
-        # The first two steps configure Corosync, which happens only after the last question. If
-        # they are done, an earlier run has therefore collected all answers.
         answers = SiteQuestions(
             self._machine,
             self._terminal,
@@ -87,7 +86,7 @@ class NewPairSetup:
             nodes,
             links,
             setup_id,
-            reuse=all(step.done() for step in cluster_steps[:2]),
+            reuse=phase is Phase.PREPARING,
         )
         pair = _ask(answers, nodes, dry_run=dry_run)
         keeping = Keeping(self._terminal, self._questions, pair)
@@ -125,7 +124,7 @@ class NewPairSetup:
             )
             self._terminal.say("Nothing was changed.")
             return
-        if changes or not all(step.done() for step in cluster_steps[:2]):
+        if changes or phase is not Phase.PREPARING:
             changes.append(("  Cluster", _describe_cluster(links, answers.node_timeout)))
         keeping.describe()
         self._confirm_plan(pair, nodes, answers, changes, fencing_tests)

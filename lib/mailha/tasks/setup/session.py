@@ -14,7 +14,6 @@ from typing import Sequence
 
 from mailha.check import safety
 from mailha.check.companions import BY_SETUP
-from mailha.cluster.cib import CibUnreadable
 from mailha.common import errors
 from mailha.console.questions import Questions, load
 from mailha.console.terminal import Terminal
@@ -22,13 +21,11 @@ from mailha.findings.catalog import NOT_COMPARED
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.keys import public_key, remove_keys
-from mailha.pair.node import CommandFailed, Node, local
-from mailha.pair.paths import DIRECTORY, KEY
-from mailha.products.catalog import mail_servers
+from mailha.pair.node import Node, local
+from mailha.pair.paths import DIRECTORY
 from mailha.site import model
 from mailha.steps.interruptions import SIGNALS
 from mailha.steps.local_mail import SetRelayOrigin
-from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
 from mailha.sync import peers
 from mailha.tasks import preflight, task, unfinished, unit
@@ -47,6 +44,7 @@ from mailha.tasks.setup import (
 )
 from mailha.tasks.setup.new_pair import NewPairSetup
 from mailha.tasks.setup.other_node import OtherNodeLogin, peer_address, read_pair
+from mailha.tasks.setup.phase import Phase, migrating_nodes, read_phase
 from mailha.tasks.setup.steps import kept
 from mailha.tasks.setup.undo import undo
 
@@ -66,11 +64,6 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     )
     questions.is_dry_run = options.dry_run
     answers_file.validate(questions)
-    if not options.undo and dissolve.read(machine):
-        raise errors.Failed(
-            "an earlier 'mailha setup --undo' is not finished",
-            remedy="run 'mailha setup --undo' again",
-        )
     # Leave the working directory: if it is on a mount that moves, such as /home, this process would
     # be killed when that is unmounted.
     os.chdir("/")
@@ -129,6 +122,7 @@ class Setup:
         self._debug = debug
         self._here = local(machine)
         self._is_undoing = False
+        self._converts = False
         self._recipient_step: Step | None = None
         self._changes = change_questions.ChangeQuestions(machine, terminal, questions)
         self._new_pair = NewPairSetup(machine, terminal, questions)
@@ -136,52 +130,50 @@ class Setup:
 
     def run(self, *, ask_changes: bool = False) -> None:
         """Create a pair, resume its setup, or update it. Raises errors.MailhaError."""
-        is_running, changes = self._is_in_mail_cluster(), self._changes
-        if is_running:
-            self._collect_changes(ask_changes)
-            if not changes.is_wanted:
-                self._set_recipient()
+        phase = read_phase(self._machine)
+        if phase is Phase.UNDOING:
+            raise errors.Failed(
+                "an earlier 'mailha setup --undo' is not finished",
+                remedy="run 'mailha setup --undo' again",
+            )
+        if phase.is_pair:
+            self._run_in_pair(phase, ask_changes)
         elif ask_changes:
             raise errors.Failed(
                 "this machine is not in a running pair, so there is nothing to change",
                 remedy="'mailha status' shows why; 'mailha setup' creates a pair",
             )
-        if ask_changes and not changes.is_wanted and not self._questions.is_unattended:
-            self._say("The pair already has these values.")
-            return
-        # At a terminal, a run that changes a setting does nothing else.
-        is_only_change = changes.is_wanted and not self._questions.is_unattended
-        # If setup's SSH key (KEY) still exists, an earlier run has not finished.
-        has_work = not is_only_change and (
-            not is_running or self._machine.files.exists(KEY) or self._has_work()
-        )
-        if (
-            not has_work
-            and not changes.is_wanted
-            and not alert_questions.needs_update(
-                self._terminal, self._questions, self._here, self.login.is_possible
-            )
-        ):
-            return
-        knows_peer = changes.is_wanted or is_running and peers.peers(self._machine)
-        nodes = [self._here, self.login.peer() if knows_peer else self.login.ask()]
-        self._questions.require_known(answers_file.QUESTIONS, [node.name for node in nodes])
-        preflight.require_tools(nodes)
-        migrating_node = next(
-            (node for node in nodes if move.is_in_progress(node) or node.exists(COMMITTED)), None
-        )
-        if migrating_node and self._dry_run:
-            self._say(
-                f"The site of {migrating_node.name} is being migrated; 'mailha setup' shows "
-                "the progress."
-            )
-        elif migrating_node:
-            self._new_pair.finish(migrating_node, nodes)
-        elif is_running:
-            self._update(nodes, has_work=has_work, is_only_change=is_only_change)
+        else:
+            self._create_pair()
+
+    def _create_pair(self) -> None:
+        """Begin or resume the first setup."""
+        nodes = self._both_nodes(self.login.ask())
+        phase = read_phase(self._machine, nodes)
+        if phase is Phase.MIGRATING:
+            self._follow_migration(nodes)
         else:
             with lock.guest_on(self._machine, nodes[1]):
-                self._new_pair.run(nodes, dry_run=self._dry_run, debug=self._debug)
+                self._new_pair.run(nodes, phase, dry_run=self._dry_run, debug=self._debug)
+
+    def _both_nodes(self, other: Node) -> list[Node]:
+        """Return both machines, with this one first. Raises errors.Failed if one lacks a tool."""
+        nodes = [self._here, other]
+        self._questions.require_known(answers_file.QUESTIONS, [node.name for node in nodes])
+        preflight.require_tools(nodes)
+        return nodes
+
+    def _follow_migration(self, nodes: Sequence[Node]) -> None:
+        migrating = migrating_nodes(nodes)
+        if not migrating:
+            raise errors.Failed("the migration was rolled back", remedy="run 'mailha setup' again")
+        if self._dry_run:
+            self._say(
+                f"The site of {migrating[0].name} is being migrated; 'mailha setup' shows "
+                "the progress."
+            )
+        else:
+            self._new_pair.finish(migrating[0], nodes)
 
     def handle_interruption(self, *, cancel: bool) -> str:
         """Handle Ctrl-C or a hangup, and return a message that describes the resulting state.
@@ -191,7 +183,7 @@ class Setup:
         migrating_node = self._new_pair.migrating
         if self._is_undoing:
             return "The finished steps are kept; run 'mailha setup --undo' to continue."
-        if migrating_node is None and self._is_in_mail_cluster():
+        if migrating_node is None and read_phase(self._machine).is_pair:
             return "The finished steps are kept; run 'mailha setup' to continue."
         if migrating_node is None:
             return "The mail server is running as before; run 'mailha setup' to continue."
@@ -211,9 +203,10 @@ class Setup:
 
     def undo(self, options: argparse.Namespace) -> None:
         """Go back to one machine. Raises errors.MailhaError."""
-        if dissolve.read(self._machine) or self._is_in_mail_cluster():
+        phase = read_phase(self._machine)
+        if phase.is_pair or phase is Phase.UNDOING:
             self._undo_finished_setup(options)
-        elif not self._machine.files.exists(KEY):
+        elif phase is Phase.NEW:
             raise errors.Failed(
                 "this machine is not in a running pair, and no setup is in progress",
                 remedy="if Pacemaker is stopped here, run 'systemctl start corosync pacemaker'",
@@ -259,12 +252,37 @@ class Setup:
 
     # A running pair
 
-    def _is_in_mail_cluster(self) -> bool:
-        """Return True if this machine is in a cluster with a mail server, even a hand-made one."""
-        try:
-            return bool(mail_servers(Cluster(self._here).configuration()))
-        except (CommandFailed, CibUnreadable):
-            return False
+    def _run_in_pair(self, phase: Phase, ask_changes: bool) -> None:
+        """Find out what a running pair needs, and log in to the other node only for that."""
+        self._collect_changes(ask_changes)
+        is_change, is_at_terminal = self._changes.is_wanted, not self._questions.is_unattended
+        if not is_change:
+            self._set_recipient()
+        if ask_changes and not is_change and is_at_terminal:
+            self._say("The pair already has these values.")
+            return
+        # At a terminal, a run that changes a setting does nothing else.
+        is_only_change = is_change and is_at_terminal
+        if is_only_change:
+            has_work = False
+        elif phase is Phase.UPDATING:
+            has_work = True
+        else:
+            site = self._introduce()
+            has_work = site is not None and self._has_work(site)
+        if not (has_work or is_change or self._has_new_alert_settings()):
+            return
+        knows_peer = is_change or peers.peers(self._machine)
+        nodes = self._both_nodes(self.login.peer() if knows_peer else self.login.ask())
+        if read_phase(self._machine, nodes) is Phase.MIGRATING:
+            self._follow_migration(nodes)
+        else:
+            self._update(nodes, has_work=has_work, is_only_change=is_only_change)
+
+    def _has_new_alert_settings(self) -> bool:
+        return alert_questions.needs_update(
+            self._terminal, self._questions, self._here, self.login.is_possible
+        )
 
     def _collect_changes(self, ask_changes: bool) -> None:
         """Find the answers that differ from the running pair. Raises errors.Failed."""
@@ -273,7 +291,7 @@ class Setup:
         except errors.Failed:
             if ask_changes or self._questions.is_unattended:
                 raise
-            return  # _has_work() reports the error
+            return  # _introduce() reports the error
         self._questions.require_known(
             answers_file.QUESTIONS, [name.partition(".")[0] for name in site.nodes]
         )
@@ -297,7 +315,7 @@ class Setup:
         # from the other node, so nothing more can be done in this run.
         if self._questions.is_unattended or not is_changed:
             if not self._dry_run:
-                public_key(self._machine)  # creates KEY, which marks this run as unfinished
+                public_key(self._machine)  # creates the SSH key, which begins Phase.UPDATING
             self._set_recipient()
             if has_work:
                 running_pair.update(
@@ -316,11 +334,8 @@ class Setup:
         if is_changed:
             task.show_final_status(self._machine, self._terminal)
 
-    def _has_work(self) -> bool:
-        """Return True if a running pair needs anything from setup. Also print the introduction.
-
-        This runs before setup logs in to the other node, so it may not see everything.
-        """
+    def _introduce(self) -> model.Site | None:
+        """Describe the pair, and offer its conversion. Return None if setup cannot change it."""
         running = Cluster(self._here).configuration()
         self._say(
             f"{running_pair.mail_server_title(running)} is set up in this cluster. 'mailha "
@@ -330,14 +345,17 @@ class Setup:
             site = model.read(self._here)
         except errors.Failed as error:
             self._say(f"Setup changes nothing here: {error}.")
-            return False
+            return None
         if not self._questions.is_unattended:
             self._say(change_questions.CHANGE_HINT)
-        if not moves_whole_site(running, site) and running_pair.offer_conversion(
-            self._terminal, self._questions, site
-        ):
-            return True
-        if unfinished.read([self._here], unfinished.CONVERSION):
+        if not moves_whole_site(running, site):
+            self._converts = running_pair.offer_conversion(self._terminal, self._questions, site)
+        return site
+
+    def _has_work(self, site: model.Site) -> bool:
+        """Return True if a running pair needs anything from setup. This needs no root login."""
+        running = Cluster(self._here).configuration()
+        if self._converts or unfinished.read([self._here], unfinished.CONVERSION):
             return True
         # If the whole site moves, both nodes have the same /etc/postfix, so checking one is enough.
         if moves_whole_site(running, site) and not SetRelayOrigin(self._here, self._here).done():
