@@ -7,7 +7,7 @@ import pytest
 from cli_machine import configuration
 from cyrus_instance import BIN, USER, Node, prepare
 
-from mailha.check import settings
+from mailha.check import next_start, settings
 from mailha.cluster import cib
 from mailha.node.commands import ChildResult
 from mailha.products.cyrus.product import PRODUCT
@@ -30,8 +30,11 @@ def checked(node):
     node.machine.children.answer(cib.QUERY, stdout=configuration(
         f'<primitive id="{node.one.resource}" class="ocf" provider="mailha" type="cyrus">'
         f'<instance_attributes id="a">{pairs}</instance_attributes></primitive>'))
-    facts = settings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT])
-    return list(settings.find_problems({"alice": facts}))
+    cluster = cib.read(node.machine, 5.0)
+    facts = settings.collect(node.machine, cluster, [PRODUCT])
+    problems = next_start.collect(node.machine, cluster, [])
+    return [*settings.find_problems({"alice": facts}),
+            *next_start.find_problems(cluster, {"alice": problems})]
 
 
 @pytest.mark.parametrize("active", [True, False])
@@ -43,7 +46,7 @@ def test_check_reports_a_duplicate_service(node, active, capfd):
     node.one.conf_text = node.one.conf_text.replace("  pop3 cmd", "  imap cmd")
     node.write(node.one)
     [finding] = checked(node)
-    assert finding.level == "warning" and "next start will reject" in finding.found
+    assert finding.level == "warning" and finding.check == ("cannot-start" if active else "setting")
     assert f"{node.one.conf} line 6: imap: line 5 already has a service" in finding.found
     assert "rename it" in finding.remedy
 

@@ -12,6 +12,7 @@ from fake_pair import isolation, serving_pair
 from fake_pair.interruptions import abort, kill
 from fake_pair.registry import Command
 
+from mailha.check.next_start import StartProblem
 from mailha.node.commands import ChildResult
 from mailha.site import history
 from mailha.site.backup import DIRECTORY, UNIT
@@ -117,3 +118,11 @@ def test_failed_dump_stops_no_service():
     code, _, err = site.pair.run(BACKUP)
     assert code == 125 and "the dump of mariadb failed, so no backup was made" in err
     assert site.is_serving and not site.saved
+
+
+def test_backup_does_not_stop_services_that_could_not_start_again():
+    site = Site()
+    site.alice.facts = {"next_start": [StartProblem("Dovecot", "/etc/a.pem is gone", "", True)]}
+    result = site.pair.run(BACKUP)
+    assert result.code == 125 and "/etc/a.pem" in result.err and not site.saved
+    assert site.pair.run("backup -- true").code == 0

@@ -10,6 +10,7 @@ sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
 disks, space, addresses             disks and floating addresses
 nodes, site, companions, postfix    differences between the nodes
 needs           interfaces, accounts and programs that the standby lacks
+next_start      whether the running services could start again
 config_sync     the present problems of config-sync
 certificates, logins, block_lists, mailboxes, settings      the mail server and the MTA
 flow, watch_settings                the last mail flow probe; the settings of mailha-watch.timer

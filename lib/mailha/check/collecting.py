@@ -10,8 +10,8 @@ from fnmatch import fnmatch
 from itertools import chain
 from typing import Callable, Iterable
 
-from mailha.check import (certificates, companions, config_sync, logins, mailboxes, ports, sbd,
-                          settings, site, watch_settings)
+from mailha.check import (certificates, companions, config_sync, logins, mailboxes, next_start,
+                          ports, sbd, settings, site, watch_settings)
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, Passwords, UnitFacts,
                                local_disks)
@@ -75,6 +75,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                   lambda: (_add_site if site.has_site(cluster) else _add_companions)(
                       machine, cluster, facts),
                   lambda: _add_needs(machine, cluster, facts),
+                  lambda: _add_next_start(machine, cluster, facts),
                   lambda: _add_old_addresses(machine, cluster, facts),
                   lambda: _add_boot_addresses(machine, cluster, facts),
                   lambda: _add_sources(machine, cluster, facts),
@@ -225,6 +226,11 @@ def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:
     units = [unit.name for unit in chain.from_iterable(facts.units.values())]
     units += companions.started_by_agents(cib)
     facts.needs = needs.collect(machine, cib, units, facts.files)
+
+
+def _add_next_start(machine: Machine, cib: Cib, facts: Facts) -> None:
+    units = [unit.name for unit in chain.from_iterable(facts.units.values())]
+    facts.next_start = next_start.collect(machine, cib, units)
 
 
 def _add_sources(machine: Machine, cib: Cib, facts: Facts) -> None:

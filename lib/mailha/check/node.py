@@ -14,6 +14,7 @@ from typing import Any
 from mailha.check.companions import CompanionFacts
 from mailha.check.logins import Logins
 from mailha.check.needs.facts import NeedsFacts
+from mailha.check.next_start import StartProblem
 from mailha.check.ports import PortFacts
 from mailha.check.sbd import SbdFacts
 from mailha.check.site import SiteFacts
@@ -108,6 +109,7 @@ class Facts:
     own_space: the usage of the node's local file systems.
     sbd: the facts about sbd; None if the release does not report them.
     needs: see mailha.check.needs; None if the release does not report them.
+    next_start: see mailha.check.next_start.
     sync, outdated: see mailha.check.config_sync.
     unknown: the checks that could not be done.
     """
@@ -147,6 +149,7 @@ class Facts:
     needs: NeedsFacts | None = None
     sync: dict[str, str] = field(default_factory=dict)
     outdated: dict[str, Outdated] = field(default_factory=dict)
+    next_start: list[StartProblem] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
@@ -201,6 +204,8 @@ def parse(document: str) -> Facts:
             sync=dict(data.get("sync", {})),
             outdated={name: documents.load(Outdated, members)
                       for name, members in data.get("outdated", {}).items()},
+            next_start=[documents.load(StartProblem, members)
+                        for members in data.get("next_start", [])],
             unknown=list(data["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
         raise errors.Failed("this is not the output of 'mailha check --facts'",

@@ -6,8 +6,8 @@ from __future__ import annotations
 import shlex
 from typing import Callable, Iterable, Iterator, Mapping
 
-from mailha.check import (block_lists, certificates, companions, flow, logins, postfix, settings,
-                          site, space, watch_settings)
+from mailha.check import (block_lists, certificates, companions, flow, logins, next_start, postfix,
+                          settings, site, space, watch_settings)
 from mailha.check.cluster import Situation
 from mailha.check.needs import facts as needs
 from mailha.check.node import UNKNOWN, Facts
@@ -59,6 +59,9 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
                           "synchronise both clocks, for example with chrony")
     yield from settings.find_problems({node: facts.dangers
                                        for node, facts in situation.facts.items()})
+    if not (situation.service and situation.service.is_changing(situation.status)):
+        yield from next_start.find_problems(
+            situation.cib, {node: facts.next_start for node, facts in situation.facts.items()})
     yield from space.local_disk_findings({node: facts.own_space
                                           for node, facts in situation.facts.items()})
     yield from watch_settings.find_problems({node: facts.watch

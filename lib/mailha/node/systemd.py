@@ -57,7 +57,7 @@ class Unit(NamedTuple):
     restart, stop_timeout: the values of Restart= and TimeoutStopSec=; the latter can be "infinity".
     condition, assertion: True if the conditions and assertions held at the last start.
     result: the result of the last run; "success" unless it failed.
-    kind, pid_file: Type= and PIDFile= of a service.
+    kind, pid_file, user, group: Type=, PIDFile=, User= and Group= of a service.
     """
 
     name: str
@@ -77,6 +77,8 @@ class Unit(NamedTuple):
     result: str = "success"
     kind: str = ""
     pid_file: str = ""
+    user: str = ""
+    group: str = ""
 
     @property
     def is_wrapper(self) -> bool:
@@ -87,7 +89,8 @@ class Unit(NamedTuple):
 
 _PROPERTIES = ("Id", "LoadState", "ActiveState", "SubState", "Job", "ControlGroup", "ExecStart",
                "FragmentPath", "DropInPaths", "NeedDaemonReload", "UnitFileState", "Restart",
-               "TimeoutStopUSec", "ConditionResult", "AssertResult", "Result", "Type", "PIDFile")
+               "TimeoutStopUSec", "ConditionResult", "AssertResult", "Result", "Type", "PIDFile",
+               "User", "Group")
 
 
 class Systemd:
@@ -286,7 +289,8 @@ def _parse_unit(name: str, properties: dict[str, list[str]], job: str) -> Unit:
                 outdated=value("NeedDaemonReload") == "yes", enabled=value("UnitFileState"),
                 restart=value("Restart", "no"), stop_timeout=value("TimeoutStopUSec", "infinity"),
                 condition=value("ConditionResult") != "no", assertion=value("AssertResult") != "no",
-                result=value("Result", "success"), kind=value("Type"), pid_file=value("PIDFile"))
+                result=value("Result", "success"), kind=value("Type"), pid_file=value("PIDFile"),
+                user=value("User"), group=value("Group"))
 
 
 def _is_loadable(name: str) -> bool:

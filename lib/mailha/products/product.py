@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatch
 from typing import Any, Collection, Iterable, Mapping, Sequence
 
-from mailha.agent.declaration import Agent
+from mailha.agent.declaration import VALIDATE, Agent, Call
+from mailha.agent.output import Output
 from mailha.agent.values import Invalid
 from mailha.cluster.cib import Cib, Resource
 from mailha.common import errors
@@ -82,6 +83,13 @@ class MailboxState:
     closed: list[str] = field(default_factory=list)
     mended: list[str] = field(default_factory=list)
     dropped: list[str] = field(default_factory=list)
+
+
+class _NoLog(Output):
+    """Drops the warnings of a validation that runs outside the agent."""
+
+    def warning(self, text: str) -> None:
+        """Log nothing."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -169,6 +177,22 @@ class Product:
         declared = next(candidate
                         for candidate in self.agent.parameters if candidate.name == parameter)
         return declared.type.parse(text) if text else declared.default_value()
+
+    def validation_call(self, machine: Machine, cib: Cib, resource: Resource,
+                        timeout: float = 20.0) -> Call | None:
+        """Return a validate-all call for a resource; None if its parameters are not certain."""
+        for group in map(cib.by_id, resource.containers):
+            if group is not None and group.find("instance_attributes/*") is not None:
+                return None
+        environment = {"OCF_RESOURCE_INSTANCE": resource.identifier,
+                       "OCF_RESKEY_CRM_meta_timeout": f"{timeout * 1000:.0f}"}
+        for parameter in self.agent.parameters:
+            if len(resource.values(parameter.name)) > 1:
+                return None
+            environment[f"OCF_RESKEY_{parameter.name}"] = resource.value(parameter.name)
+        call = Call(self.agent, VALIDATE, environment, machine.clock.monotonic)
+        call.log = _NoLog(self.agent.name, {})
+        return None if call.problems else call
 
     # The installation on a machine
 

@@ -26,6 +26,10 @@ START_FAILS = "after a restart or a failover the server will not start, and no u
 """The damage with which Product.dangers() marks a setting that the next start would reject."""
 
 
+class MissingAddress(errors.Failed):
+    """A service must listen on an address that this node does not have."""
+
+
 class Validation:
     """Validates that this node can run a group. Each product has a subclass.
 
@@ -247,7 +251,7 @@ class Validation:
 
     def _missing_address(self, name: str, listening: Listening) -> errors.MailhaError:
         """Return the error for a listen address that is not on this node."""
-        return errors.Failed(
+        return MissingAddress(
             f"{name} must listen on {listening.host} port {listening.port} ({listening.protocol}, "
             f"in {self.source(name)}), which is not an address of this node",
             remedy="let the cluster add the address first (ocf:heartbeat:IPaddr2, earlier in "

@@ -71,6 +71,21 @@ def require_ready(machine: Machine, view: View, target: str, ignored: Collection
         raise errors.Failed(f"nothing was changed: {error.reason}", remedy=error.remedy)
 
 
+def require_startable(machine: Machine, new_address: str = "") -> None:
+    """Raise errors.Failed if the services would not come back from a restart in place.
+
+    new_address: an address that they will have by then.
+    """
+    if catalog.CANNOT_START.name in watch_settings.read(machine)[0].ignored:
+        return
+    for finding in safety.compare(machine)[0].findings:
+        if finding.check == catalog.CANNOT_START.name and new_address not in finding.found.split():
+            raise errors.Failed(
+                f"nothing was changed: {finding.found}",
+                remedy=f"on {finding.node}: {finding.remedy}",
+            )
+
+
 def objection(
     machine: Machine, view: View, target: str, ignored: Collection[str]
 ) -> errors.Failed | None:

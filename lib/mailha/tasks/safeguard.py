@@ -108,4 +108,4 @@ def _tolerated() -> list[str]:
         for kind in catalog.KINDS
         if kind.effect == effects.PARTIAL_SITE and kind is not catalog.VERSION_DIFFERS
     ]
-    return [CONFIG_SYNC, catalog.FAILED_TOO_OFTEN.name, *differences]
+    return [CONFIG_SYNC, catalog.FAILED_TOO_OFTEN.name, catalog.CANNOT_START.name, *differences]

@@ -5,9 +5,7 @@ from __future__ import annotations
 
 from typing import Collection, Iterable, Sequence
 
-from mailha.agent.declaration import Call
-from mailha.agent.output import Output
-from mailha.cluster.cib import Cib, Resource, all_resources
+from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
@@ -90,13 +88,13 @@ class CyrusProduct(Product):
         A running Cyrus keeps working with such settings, so they would go unnoticed until a
         restart. A failover would not help then, because the other node has the same files.
         """
+        if cib is None:
+            return []
         settings = []
-        for resource in all_resources(cib) if cib is not None else ():
-            if resource.agent != self.type \
-                    or any(len(resource.values(parameter.name)) > 1
-                           for parameter in AGENT.parameters):
-                continue        # a parameter has several possible values, so its files are unknown
-            settings += validation.dangers(_validation_call(machine, resource), machine)
+        for resource in all_resources(cib):
+            call = resource.agent == self.type and self.validation_call(machine, cib, resource)
+            if call:
+                settings += validation.dangers(call, machine)
         return settings
 
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
@@ -108,23 +106,6 @@ class CyrusProduct(Product):
                   ) -> list[Primitive]:
         """Return the resources for the storage check and for Cyrus."""
         return [storage(volumes, {}), self.primitive()]
-
-
-class _NoLog(Output):
-    """Drops the warnings of a validation that runs outside the agent."""
-
-    def warning(self, text: str) -> None:
-        """Log nothing."""
-
-
-def _validation_call(machine: Machine, resource: Resource) -> Call:
-    """Return a validate-all call with the parameters of a resource."""
-    environment = {f"OCF_RESKEY_{parameter.name}": resource.value(parameter.name)
-                   for parameter in AGENT.parameters}
-    call = Call(AGENT, "validate-all", {"OCF_RESOURCE_INSTANCE": resource.identifier,
-                                        **environment}, machine.clock.monotonic)
-    call.log = _NoLog(AGENT.name, {})
-    return call
 
 
 def _postfix_uses_sasldb(machine: Machine) -> bool:

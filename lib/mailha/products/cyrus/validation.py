@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import os
-from typing import Iterable, Iterator
+from typing import Iterator
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
@@ -44,8 +44,10 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
     Raises errors.Failed.
     """
     validation = CyrusValidation(call, machine)
-    fault = _find_start_error(validation, is_active=records.is_active(machine, call.resource))
-    if fault is not None:
+    if records.is_active(machine, call.resource):
+        if any(validation.configuration()):
+            return []       # mailha.check.next_start reports that
+    elif fault := _find_text_error(validation):
         return [(f"a configuration that its next start will reject ({fault.reason})",
                  START_FAILS, fault.remedy)]
     return [(f"an unknown option {name} in {validation.instance.configuration}",
@@ -53,26 +55,14 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
             for name, suggestion in validation.misspelt().items()]
 
 
-def _find_start_error(validation: CyrusValidation, *,
-                      is_active: bool) -> ConfigurationUnusable | None:
-    """Return the configuration error that would make the next start fail; None if none is known.
-
-    On a standby node, only the text of the files is checked, because everything else may be on the
-    shared disk.
-    """
-    problems: Iterable[errors.MailhaError]
-    if is_active:
-        problems = validation.configuration()
-    else:
-        try:
-            problems = validation.entries(validation.configurations.read())
-        except ConfigurationMissing:
-            return None
-        except ConfigurationUnusable as error:
-            problems = [error]
-    return next((problem for problem in problems
-                 if isinstance(problem, ConfigurationUnusable)
-                 and not isinstance(problem, ConfigurationForbidden)), None)
+def _find_text_error(validation: CyrusValidation) -> ConfigurationUnusable | None:
+    """Return an error in the text of a standby's files. All else may be on the shared disk."""
+    try:
+        return next(validation.entries(validation.configurations.read()), None)
+    except (ConfigurationMissing, ConfigurationForbidden):
+        return None
+    except ConfigurationUnusable as error:
+        return error
 
 
 class CyrusValidation(Validation):

@@ -172,6 +172,7 @@ def _plan(
         omitted = [name for name in omitted if name != CONTAINERS]
     if options.stop:
         unit.require_idle(machine)  # another task would treat the stop as a failure
+        roles.require_startable(machine)
     return plan._replace(databases=without(plan.databases, omitted, terminal.warn))
 
 

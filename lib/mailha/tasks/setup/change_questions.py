@@ -18,7 +18,7 @@ from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair, Site
 from mailha.steps import runner
 from mailha.steps.watchdog_config import WatchdogConfig, read_config
-from mailha.tasks import task, unit
+from mailha.tasks import roles, task, unit
 from mailha.tasks.setup import (
     change,
     routed_questions,
@@ -274,6 +274,8 @@ class ChangeQuestions:
         )
 
     def _plan(self, pair: Pair) -> PairChange:
+        if self._change.address and not self._change.old:  # an interrupted change must go on
+            roles.require_startable(self._machine, self._change.address)
         try:
             return change.plan(
                 pair,

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Could the running services start again? They read many files only at a start.
+
+Only the node that runs a service can tell, because the standby lacks the disk and the address.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+from dataclasses import dataclass
+from typing import Callable, Iterable, Iterator, Mapping
+
+from mailha.cluster.cib import Cib, Resource, all_resources
+from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import NOTE, WARNING, Finding
+from mailha.node.machine import Machine
+from mailha.products import config_tests
+from mailha.products.catalog import of_resource
+from mailha.products.product import Product
+from mailha.services import contents, records, updating
+from mailha.services.data import NotMounted
+from mailha.services.validation import MissingAddress
+from mailha.site.model import SYNC
+
+TIMEOUT = 8.0
+"""The limit for all tests together, in seconds. The other node waits for these facts."""
+
+_CERTAIN = (errors.NotAllowedHere, NotMounted, MissingAddress)
+"""Any other error may pass by itself, or exist only because the service is running."""
+
+
+@dataclass
+class StartProblem:
+    """Why a service could not start again or, if not is_certain, why that is unknown."""
+
+    title: str
+    reason: str
+    remedy: str = ""
+    is_certain: bool = False
+
+
+def collect(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> list[StartProblem]:
+    """Return the problems of the services that the cluster runs here. Raises errors.Failed."""
+    tests = [*_validations(machine, cib), *_config_tests(machine, cib, managed_units)]
+    if tests and any(map(machine.files.is_locked, updating.LOCKS)):
+        return [StartProblem("the mail service", "the package manager is running")]
+    problems: dict[str, StartProblem] = {}
+    deadline = machine.clock.monotonic() + TIMEOUT
+    for title, test in tests:
+        try:
+            test(max(0.2, round(deadline - machine.clock.monotonic(), 1)))
+        except errors.NotAllowedHere as error:  # the service's own test is last, and names the line
+            problems[title] = StartProblem(title, error.reason, error.remedy, is_certain=True)
+        except errors.Failed as error:
+            problems.setdefault(title, StartProblem(title, error.reason))
+    return list(problems.values())
+
+
+def _validations(machine: Machine, cib: Cib) -> Iterator[tuple[str, Callable[[float], None]]]:
+    for resource in all_resources(cib):
+        product = of_resource(resource)
+        if product and resource.agent == product.type:
+            if records.is_active(machine, resource.identifier):
+                yield product.name, functools.partial(_validate, machine, cib, product, resource)
+
+
+def _validate(
+    machine: Machine, cib: Cib, product: Product, resource: Resource, timeout: float
+) -> None:
+    """Run an agent's validation. Raises the same errors as config_tests.run()."""
+    # An agent refuses a start if a file is too slow. Our own timeout must come before that.
+    call = product.validation_call(machine, cib, resource, timeout=20 * TIMEOUT)
+    findings = product.agent.findings
+    if call is None or findings is None:
+        return
+
+    def validation() -> bytes:
+        assert findings and call
+        error = next(iter(findings(call, machine)), None)
+        if error and not isinstance(error, _CERTAIN):
+            raise error
+        return json.dumps(error and [error.reason, error.remedy]).encode()
+
+    if refusal := json.loads(machine.children.bounded(validation, timeout=timeout)):
+        raise errors.NotAllowedHere(refusal[0], remedy=f"undo the last change, or {refusal[1]}")
+
+
+def _config_tests(
+    machine: Machine, cib: Cib, managed_units: Iterable[str]
+) -> Iterator[tuple[str, Callable[[float], None]]]:
+    names = set(managed_units)
+    for resource in all_resources(cib):
+        if resource.agent == contents.MOUNTS_AGENT and machine.files.exists(contents.FILE):
+            names.update(unit.name for unit in contents.read(machine).units)
+        elif resource.standard in ("systemd", "service", "lsb") and not resource.is_cloned:
+            names.add(resource.type.removesuffix(".service") + ".service")
+    known = [name for name in config_tests.TESTS if name in names]
+    for name, unit in machine.systemd.units(known).items():
+        if unit.name == name and unit.active == "active" and not unit.is_wrapper:
+            yield config_tests.TESTS[name].title, functools.partial(config_tests.run, machine, unit)
+
+
+def find_problems(cib: Cib, problems: Mapping[str, list[StartProblem]]) -> Iterator[Finding]:
+    """Yield a finding for each problem. problems: the result of collect(), by node."""
+    is_copied = any(resource.agent == SYNC for resource in all_resources(cib))
+    for node, node_problems in problems.items():
+        for problem in node_problems:
+            if problem.is_certain:
+                kind = catalog.CANNOT_START if is_copied else catalog.CANNOT_START_ON_NODE
+                found = f"{problem.title} could not start again: {problem.reason}"
+                why = "It is still running, but would not start on any node with these files."
+                yield Finding(kind, WARNING, found, why, problem.remedy, node)
+            else:
+                found = f"it is unknown whether {problem.title} could start again: {problem.reason}"
+                why = "An error in its configuration would show only at the next start."
+                yield Finding(catalog.START_UNKNOWN, NOTE, found, why, "mailha check", node)
