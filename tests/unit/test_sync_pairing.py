@@ -227,15 +227,15 @@ def test_failed_connection_test_on_the_peer_is_reported(monkeypatch: pytest.Monk
     ("No ED25519 host key is known for bob and you have requested strict checking.\n"
      "Host key verification failed.", "host key of bob is not in"),
     ("root@bob: Permission denied (publickey).", "refuses the login as root"),
-    ("ssh: connect to host bob port 22: Connection refused", "cannot connect to bob: Connection"),
-    ("ssh: connect to host bob port 22: No route to host", "cannot connect to bob: No route"),
+    ("ssh: connect to host bob port 22: Connection refused", "(bob, port 22): Connection"),
+    ("ssh: connect to host bob port 22: No route to host", "(bob, port 22): No route"),
     ("ssh: Could not resolve hostname bob: Name or service not known", "cannot resolve"),
     ("sh: 1: /usr/sbin/mailha: not found", "cannot run mailha"),
     ("", "without an error message"), ("kex_exchange_identification: read: reset", "kex_exchange")])
 def test_ssh_errors_are_translated(stderr: str, reason: str) -> None:
     failure = link.ssh_error(Peer("bob", "bob"), stderr)
     assert reason in failure.reason and failure.remedy and "\n" not in str(failure)
-    assert ("'mailha replace bob'" in failure.remedy) == (reason == "host key of bob has changed")
+    assert "mailha replace" not in failure.remedy
 
 
 def test_ssh_never_prompts_and_trusts_only_paired_keys() -> None:

@@ -22,7 +22,7 @@ from mailha.pair.keys import create_key, public_key, revoke
 from mailha.pair.node import Node, NodeUnreachable, local
 from mailha.pair.paths import DIRECTORY, KNOWN_HOSTS
 from mailha.pair.ssh import run_ssh_client, task_key
-from mailha.sync import peers, ssh
+from mailha.sync import link, peers, ssh
 
 ATTRIBUTE = "mailha-join"
 COMMENT = "mailha-task"
@@ -55,12 +55,10 @@ def other_node(machine: Machine, name: str) -> Iterator[Node]:
             node.run(["true"])
         except NodeUnreachable as error:
             if REFUSED not in error.reason:
-                raise NodeUnreachable(
-                    error.reason,
-                    remedy="this command needs both nodes; if "
-                    f"{node.name} is a new machine, run 'mailha replace {name}' "
-                    "first",
-                ) from None
+                remedy = remedy_if_online(machine, address, error.reason) or (
+                    f"this command needs both nodes; start {node.name}, or see 'mailha status'"
+                )
+                raise NodeUnreachable(error.reason, remedy=remedy) from None
             raise errors.Failed(
                 f"root cannot log in to {node.name}",
                 remedy=(
@@ -69,6 +67,19 @@ def other_node(machine: Machine, name: str) -> Iterator[Node]:
                 ),
             ) from None
         yield node
+
+
+def remedy_if_online(machine: Machine, address: str, reason: str) -> str:
+    """Return the remedy for a failed login if the cluster sees the other node, or else ""."""
+    try:
+        here = pacemaker.own_name(machine, TIMEOUT)
+        others = [name for name in pacemaker.status(machine, TIMEOUT).online if name != here]
+    except errors.Failed:
+        return ""
+    if not others:
+        return ""
+    remedy = link.ssh_error(peers.Peer(others[0], address), reason).remedy
+    return f"{others[0]} is online in the cluster; {remedy}"
 
 
 @contextlib.contextmanager

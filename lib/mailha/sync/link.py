@@ -319,15 +319,13 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
     ssh exits with 255 for every error, so only its messages show the cause. The messages matched
     here are the same in OpenSSH 7 through 10.
     """
-    where = peer.node if (peer.address, peer.port) == (peer.node, SSH_PORT) else \
-        f"{peer.node} ({peer.address}, port {peer.port})"
+    with_port = f"{peer.node} ({peer.address}, port {peer.port})"
+    where = peer.node if (peer.address, peer.port) == (peer.node, SSH_PORT) else with_port
     pair_again = f"run 'mailha sync pair {shlex.quote(peer.node)}' on this node"
     if "HOST IDENTIFICATION HAS CHANGED" in stderr:
         return errors.Failed(f"the host key of {where} has changed since pairing: the node was "
                              "replaced, or another host is using its address",
-                             remedy=f"find the cause; 'mailha replace {shlex.quote(peer.node)}' "
-                                    "adds a new machine to a mail pair; if only the key is new, "
-                                    + pair_again)
+                             remedy=f"find the cause; if only the key is new, {pair_again}")
     if re.search(r"No .*host key is known for|Host key verification failed", stderr):
         return errors.Failed(f"the host key of {where} is not in {KNOWN_HOSTS}", remedy=pair_again)
     match = re.search(r"Could not resolve hostname [^\n]*: ([^\n:]*)", stderr)
@@ -336,9 +334,8 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
                              f"{match[1]}", remedy="add it to /etc/hosts on this node")
     match = re.search(r"connect to (?:host|address) [^\n]* port \d+: ([^\n]*)", stderr)
     if match:
-        return errors.Failed(f"cannot connect to {where}: {match[1].strip()}",
-                             remedy="start its SSH server" if "refused" in match[1] else
-                             "check that the node is up, and check its network and firewall")
+        return errors.Failed(f"cannot connect to {with_port}: {match[1].strip()}",
+                             remedy=port_remedy(peer))
     if "UNPROTECTED PRIVATE KEY FILE" in stderr:
         return errors.Failed(f"ssh ignores the key {KEY} because other users can read it",
                              remedy=f"chmod 600 {KEY}")
@@ -355,9 +352,17 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
         return errors.Failed(f"cannot run mailha on {where}: {_last_line(stderr)}",
                              remedy=f"install the same release of mailha on {peer.node}")
     last = _last_line(stderr)
-    return errors.Failed(f"the connection to {where} was closed"
+    return errors.Failed(f"the connection to {with_port} was closed"
                          + (f": {last}" if last else " without an error message"),
                          remedy="see the log of its SSH server")
+
+
+def port_remedy(peer: Peer) -> str:
+    """Return what to do if a peer's SSH port is closed. Only the tasks read ssh_config."""
+    return (f"check that sshd runs on {peer.node}, and that no firewall blocks it. If its port has "
+            f"changed, run 'mailha sync pair {shlex.quote(peer.node)} --address "
+            f"{shlex.quote(peer.address)} --port PORT --own-port PORT' on the other node, and set "
+            f"'Port' for 'Host {peer.address}' in /root/.ssh/config there")
 
 
 def _last_line(stderr: str) -> str:

@@ -55,7 +55,7 @@ class Outdated:
             return (
                 f"start {self.peer} if it is off; when config-sync has reached it, 'mailha status' "
                 f"names any newer files. If {self.peer} is lost, repeat the later changes on "
-                f"{node}, and run 'mailha replace {self.peer}'"
+                f"{node}; this warning then ends when a new {self.peer} has joined"
             )
         return (
             f"run 'mailha switchover {self.peer}': {self.peer} has the changes of both nodes. To "

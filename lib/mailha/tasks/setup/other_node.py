@@ -59,9 +59,10 @@ class OtherNodeLogin:
         address = self._questions.proposed("other") or peer_address(self._machine, names)
         self.logins.enter_context(access.temporary_key(self._machine, address))
         if problem := self._validate(address):
+            remedy = access.remedy_if_online(self._machine, address, problem) or "power it on"
             raise errors.Failed(
                 f"nothing was changed, because the other node ({address}) is needed: {problem}",
-                remedy="power it on; if its address has changed, write 'other: ADDRESS' in a file "
+                remedy=f"{remedy}; if its address has changed, write 'other: ADDRESS' in a file "
                 "for --answers",
             )
         return self._log_in(self._questions.remember("other", address))
