@@ -67,6 +67,8 @@ def node_failure(cluster: Cluster, senders: Sequence[MailSender], say: Say) -> F
     if load:
         say(f"  {load}")
     watch.until(f"{victim} is back", lambda: cluster.all_run(survivor))
+    # The demo has no timer that would record the failover before the next switchover.
+    cluster.lab.execute(survivor, ["mailha", "status", "--here"], timeout=60, check=False)
     return fault
 
 

@@ -178,3 +178,14 @@ def test_success_on_the_other_node_ends_the_warning_for_good(pair, back_up):  # 
     pair.show(bob='online="false"')
     pair.minutes(1)
     assert "backup-failed" not in pair.status("--all").out
+
+
+@pytest.mark.parametrize("ignored", ["backup-old", "backup-failed"])
+def test_backup_that_no_longer_runs_is_a_warning(pair, back_up, ignored):  # noqa: F811
+    back_up(0)
+    pair.machine.clock.sleep(7 * 86400)
+    assert not pair.minutes(2)
+    pair.machine.clock.sleep(2 * 86400)
+    assert pair.minutes(2) == ["the last backup is more than 8 days old"]
+    pair.machine.files.put(watch_settings.FILE, f"ignore: {ignored}\n".encode())
+    assert line(pair)["state"] == "ok" and "backup-old" not in pair.status().out

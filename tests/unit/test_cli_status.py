@@ -322,6 +322,20 @@ def test_node_that_booted_alone_sends_an_alert(pair):
     assert "mailha takeover" in pair.status().out
 
 
+@pytest.mark.parametrize("state", [{"active": "bob"}, {"active": "", "quorum": "false"}])
+def test_pair_that_waits_for_takeover_alerts_at_the_next_run(pair, state):
+    pair.show(bob='online="false" unclean="true"', **state)
+    [subject] = pair.minutes(1)
+    assert subject.startswith("mail is down") and "mailha takeover" in pair.sent[0].body
+    assert not pair.minutes(3)
+
+
+def test_run_during_a_fencing_does_not_call_for_takeover(pair):
+    pair.show(bob='online="false" unclean="true"', active="bob")
+    pair.machine.clock.after(60 + 20, lambda: pair.show(bob='online="false"'))
+    assert not pair.minutes(1)
+
+
 def test_joining_standby_does_not_report_an_outage(pair):
     pair.machine.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
     pair.machine.children.answer(pacemaker.MONITOR, stdout=b"""<r><summary>

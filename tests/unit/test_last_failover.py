@@ -39,3 +39,9 @@ def test_switchover_soon_after_a_fault_is_no_failover(pair, fault):  # noqa: F81
 @pytest.mark.parametrize("fault", [{"fenced": True}, {"fail_count": 3, "stopped": True}])
 def test_move_that_a_fault_has_forced_is_a_failover(pair, fault):  # noqa: F811
     assert is_called_failover(pair, **fault)
+
+
+def test_failover_is_shown_before_the_timer_has_run(pair):  # noqa: F811
+    pair.since = pair.machine.clock.wall()
+    pair.show(fenced=pair.since - 2)
+    assert "after a failure on bob" in pair.status().out

@@ -27,9 +27,7 @@ class WatchFacts:
     faults: the reason and remedy for each setting that cannot work.
     digest: a digest of the settings that must match on both nodes, excluding secrets; "" if the
         release does not have these settings.
-    drill: the time of the last drill that this node has recorded.
-    failover: the last failover that this node has recorded.
-    backup: the result of the last backup on this node.
+    drill, failover, backup: the last ones that this node knows of.
     served: when mail last flowed on this node.
     """
 
@@ -46,11 +44,11 @@ def collect(machine: Machine) -> WatchFacts:
     settings, faults = watch_settings.read(machine)
     non_secret_settings = (f"{delivery.describe(settings)} {settings.test_mailbox} "
                            f"{sorted(settings.ignored)}")
+    last = history.read(machine)
     return WatchFacts([[fault.reason, fault.remedy]
                        for fault in (*faults, *_faults(machine, settings))],
                       hashlib.sha256(non_secret_settings.encode()).hexdigest()[:16],
-                      history.last_drill(machine), history.last_failover(machine),
-                      history.last_backup(machine), history.last_served(machine))
+                      last.drill, last.failover, last.backup, history.last_served(machine))
 
 
 def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed]:

@@ -90,13 +90,15 @@ def attributes(machine: Machine, name: str, timeout: float) -> dict[str, str]:
     return dict(re.findall(r'host="([^"]+)" value="([^"]+)"', output.decode("utf-8", "replace")))
 
 
-def set_attribute(machine: Machine, name: str, value: str, timeout: float) -> None:
+def set_attribute(machine: Machine, name: str, value: str, timeout: float, node: str = "") -> None:
     """Set an attribute of this node, or delete it if the value is "". Raises errors.Failed.
 
     All nodes can read the attribute until this node leaves the cluster. It is private: Pacemaker
     does not write it to the CIB, so it does not trigger a transition.
+
+    node: the node that gets the attribute in place of this one.
     """
-    run_tool(machine, [ATTRIBUTES, "--name", name,
+    run_tool(machine, [ATTRIBUTES, "--name", name, *(["--node", node] if node else []),
                        *(["--private", "--update", value] if value else ["--delete"])], timeout)
 
 

@@ -1,16 +1,22 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The last failover, drill and backup that this node has seen, and when it last served.
+"""The last failover, drill and backup of the pair, and when this node last served.
 
 They are kept in files, because Pacemaker forgets a fencing action once both nodes have restarted,
-and `mailha why` takes too long to find it in the logs.
+and `mailha why` takes too long to find it in the logs. A node writes what it knows into a
+private attribute of the other node, which outlasts the writer. That node's timer saves it.
 """
 
 from __future__ import annotations
 
+import base64
+import contextlib
+import json
 import time
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Iterable
 
+from mailha.cluster import pacemaker
+from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.site.watch_settings import STATE_DIRECTORY
@@ -23,6 +29,13 @@ FAILOVER = f"{STATE_DIRECTORY}/failover.json"
 SERVED = f"{STATE_DIRECTORY}/served.json"
 SKIPPED = f"{STATE_DIRECTORY}/skipped.json"
 BACKUP = f"{STATE_DIRECTORY}/backup.json"
+SHARED = f"{STATE_DIRECTORY}/history.json"
+
+ATTRIBUTE = "mailha-history"
+TIMEOUT = 5.0
+
+MAX_CLOCK_ERROR = 3600.0
+"""A copy that is more seconds ahead is dropped, because it would hide all later events."""
 
 BACKUP_LOCK = f"{STATE_DIRECTORY}/backup.lock"
 """Exists during a backup, which holds a lock on it. A backup that is killed leaves it behind."""
@@ -52,6 +65,22 @@ class BackupResult:
 
 
 @dataclass
+class PairHistory:
+    """The last events on either node."""
+
+    drill: float | None = None
+    failover: Failover | None = None
+    backup: BackupResult | None = None
+
+    @property
+    def time(self) -> float:
+        """The latest time in this record."""
+        times = [event.time for event in (self.failover, self.backup) if event]
+        success = self.backup.last_success if self.backup else None
+        return max(self.drill or 0.0, success or 0.0, *times)
+
+
+@dataclass
 class Served:
     """The last probe that has found mail flowing on this node."""
 
@@ -64,6 +93,38 @@ class SkippedRun:
 
     time: float
     reason: str
+
+
+def read(machine: Machine, received: Iterable[PairHistory] = ()) -> PairHistory:
+    """Return the latest of this node's own events, its saved copy, and the received ones."""
+    known = [PairHistory(last_drill(machine), last_failover(machine), last_backup(machine))]
+    for copy in (documents.read(machine, SHARED, PairHistory), *received):
+        if copy and copy.time < machine.clock.wall() + MAX_CLOCK_ERROR:
+            known.append(copy)
+    return PairHistory(
+        max((record.drill for record in known if record.drill), default=None),
+        max((record.failover for record in known if record.failover), default=None),
+        latest_backup(record.backup for record in known),
+    )
+
+
+def share(machine: Machine, nodes: Iterable[str] = ()) -> None:
+    """Save what this node has received, and send all to `nodes`. The timer repeats a failure."""
+    published = {}
+    for node, value in pacemaker.attributes(machine, ATTRIBUTE, TIMEOUT).items():
+        with contextlib.suppress(ValueError, TypeError):
+            published[node] = documents.load(PairHistory, json.loads(base64.b64decode(value)))
+    latest = read(machine, published.values())
+    if latest == PairHistory():
+        return
+    with contextlib.suppress(errors.Failed):  # the node's own disk may be full
+        if documents.read(machine, SHARED, PairHistory) != latest:
+            documents.write(machine, SHARED, latest)
+    value = base64.b64encode(json.dumps(asdict(latest)).encode()).decode()
+    for node in nodes:
+        if published.get(node) != latest:
+            with contextlib.suppress(errors.Failed):
+                pacemaker.set_attribute(machine, ATTRIBUTE, value, TIMEOUT, node)
 
 
 def last_served(machine: Machine) -> float | None:
@@ -88,7 +149,7 @@ def last_drill(machine: Machine) -> float | None:
 
 
 def last_failover(machine: Machine) -> Failover | None:
-    """Return the last failover to this node."""
+    """Return the last failover that this node has recorded."""
     return documents.read(machine, FAILOVER, Failover)
 
 

@@ -5,6 +5,7 @@ gather      builds the report from Pacemaker's state and the results of mailha-w
 watch       one run of that timer
 remote      gets the report on either node: the standby queries the active node
 backups     the line "Last backup"
+failovers   records a failover
 served      the line "Last served", and the findings about the regular switchover
 comparison  the slow part of `mailha check`, which that timer runs and records
 topics      the meaning of each finding for the summary and for alerts

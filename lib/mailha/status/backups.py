@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The line "Last backup".
 
-A failed backup is a warning, because it is otherwise noticed only when a restore is needed. A
-missing or old backup is none: the site may make its backups without `mailha backup`.
+A failed or old backup is a warning, because it is otherwise noticed only when a restore is needed.
+A missing backup is none: the site may make its backups without `mailha backup`.
 """
 
 from __future__ import annotations
@@ -20,12 +20,15 @@ from mailha.status.comparison import Comparison
 from mailha.status.parts import when
 from mailha.status.report import BackupPart
 
+MAX_AGE_DAYS = 8
+"""A backup is old after this time, which allows for a weekly one."""
+
 
 def known_since(situation: Situation, service: MailService, compared: Comparison | None) -> float:
     """Return the time from which this node knows of all backups.
 
-    Each node records only its own backups. A node's last one may have failed months ago, while the
-    other node has succeeded every night since.
+    A node that was off has missed the other node's backups, and release 1.1 shares none. Its last
+    one may have failed months ago, while the other node has succeeded every night since.
     """
     status = situation.status
     if compared and set(status.nodes) <= set(compared.nodes):
@@ -46,7 +49,10 @@ def part(recorded: Iterable[BackupResult | None], since: float, ignored: Collect
     if last is None:
         return BackupPart(OK, "none recorded; 'mailha backup' makes one")
     if not last.failure:
-        return BackupPart(OK, when(last.time, now), last.time, False)
+        is_old = now - max(last.time, since) > MAX_AGE_DAYS * 86400
+        is_watched = {catalog.BACKUP_OLD.name, catalog.BACKUP_FAILED.name}.isdisjoint(ignored)
+        return BackupPart(WARNING if is_old and is_watched else OK, when(last.time, now),
+                          last.time, False)
     text = f"failed at {when(last.time, now)}: {last.failure}"
     if last.time < since:
         return BackupPart(UNKNOWN, f"{text}; the other node may have made a later one",
@@ -58,10 +64,18 @@ def part(recorded: Iterable[BackupResult | None], since: float, ignored: Collect
 
 
 def findings(line: BackupPart) -> Iterator[finding.Finding]:
-    """Yield a warning if the last backup has failed."""
+    """Yield a warning if the last backup has failed, or is old."""
     if line.has_failed:
         yield finding.Finding(
             catalog.BACKUP_FAILED, finding.WARNING, "the last backup has failed",
             "Newer mail cannot be restored. If you no longer use 'mailha backup', add "
             f"{catalog.BACKUP_FAILED.name} to 'ignore' in {watch_settings.FILE}.",
             "fix the cause, and run your 'mailha backup' command again on the active node")
+    elif line.state == WARNING:
+        yield finding.Finding(
+            catalog.BACKUP_OLD, finding.WARNING,
+            f"the last backup is more than {MAX_AGE_DAYS} days old",
+            "Newer mail cannot be restored.",
+            "run your 'mailha backup' command on the active node, and check its job; if you back "
+            f"up in another way, add {catalog.BACKUP_OLD.name} to 'ignore' in "
+            f"{watch_settings.FILE}")

@@ -25,7 +25,7 @@ from mailha.node.machine import Machine
 from mailha.site import history, schedule
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import backups, comparison, hardware, parts, served, topics
+from mailha.status import backups, comparison, failovers, hardware, parts, served, topics
 from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE_PERIOD
 from mailha.why.record import parse_time
@@ -140,6 +140,9 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     facts = situation.facts[situation.here]
     last = comparison.read(machine)
     compared = last if last and last.is_current(now, view.layout) else None
+    failovers.record(machine, service, situation.status)
+    if not compared or len(compared.nodes) < len(situation.status.nodes):
+        history.share(machine)      # the other node may have died since the timer's last run
     watch_facts = watch_settings.collect(machine)
     recorded = [finding for finding in (compared.findings if compared else ())
                 if (finding.kind, finding.node) != (catalog.WATCH_SETTINGS, situation.here)]

@@ -8,21 +8,19 @@ alerts, so a split cluster may send an alert twice.
 
 from __future__ import annotations
 
-import contextlib
 import time
-from typing import Callable, Iterator
+from typing import Callable
 
 from mailha.alerts import delivery, records, states
 from mailha.alerts.delivery import Alert
 from mailha.alerts.records import AlertRecord
-from mailha.check.outages import is_barring
+from mailha.check import services
 from mailha.check.safety import QUERY_TIMEOUT
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.flow import result
-from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.site import history, monitor_pause, routed, watch_settings
 from mailha.site.watch_settings import WatchSettings
@@ -31,8 +29,8 @@ from mailha.status.gather import View
 from mailha.status.report import StatusReport
 from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE_PERIOD
 
-FAILOVER_WINDOW = 300.0
-"""A start on this node is a failover if the other node failed at most this many seconds before."""
+FENCING_WAIT = 30.0
+"""Seconds after which a lost node that is still not fenced causes an alert in the same run."""
 
 MAX_QUEUED_ALERTS = 20
 """The maximum number of unsent alerts to keep. The oldest ones are dropped."""
@@ -52,6 +50,7 @@ def run(machine: Machine, log: Log) -> View | Finding:
         log(str(error))
     view = gather.read_view(machine)
     if isinstance(view, View):
+        history.share(machine, view.situation.status.online)
         for address in view.situation.routed:
             try:
                 routed.watch(machine, address, view.situation.here, log)
@@ -59,11 +58,12 @@ def run(machine: Machine, log: Log) -> View | Finding:
                 log(str(error))
     if isinstance(view, View) and view.is_serving:
         try:
-            _record_failover(machine, view)
             gather.refresh(machine, view, settings, by_hand=False)
         except errors.MailhaError as error:
             log(str(error))
         view = gather.read_view(machine)
+    if settings.has_alerts and catalog.MAIL not in records.read(machine).ledger.reported:
+        view = _wait_for_fencing(machine, view)
     report = gather.report(machine, view, settings)
     if settings.has_alerts:
         _decide_and_send_alerts(machine, settings, view, report, log)
@@ -74,30 +74,23 @@ def run(machine: Machine, log: Log) -> View | Finding:
     return view
 
 
-def _record_failover(machine: Machine, view: View) -> None:
-    """Record a failover if this node became active after a fault on the other node."""
-    status, here = view.situation.status, view.situation.here
-    active_since, last_failover = view.service.since(status), history.last_failover(machine)
-    if active_since is None or last_failover and last_failover.time >= active_since:
-        return
-    for moment, node in _faults_that_move_mail(view):
-        if node != here and -5 <= active_since - moment <= FAILOVER_WINDOW:
-            with contextlib.suppress(errors.Failed):        # the node's own disk may be full
-                documents.write(machine, history.FAILOVER,
-                                history.Failover(active_since, node, here))
-            return
+def _needs_takeover(view: View | Finding) -> bool:
+    """Return True if the mail is down, and the remedy is `mailha takeover`."""
+    if isinstance(view, Finding) or view.active:
+        return False
+    if view.situation.status.changing and not view.situation.status.lost:
+        return False
+    return any(topics.is_outage(finding) and "mailha takeover" in finding.remedy
+               for finding in services.find_problems(view.situation))
 
 
-def _faults_that_move_mail(view: View) -> Iterator[tuple[float, str]]:
-    """Yield (time, node) for each fault after which the mail could not stay on that node."""
-    status = view.situation.status
-    for moment, node in view.fencings():
-        # Fencing erases a node's history. If it shows a stop, the node has served again since.
-        if (view.service.server, node) not in status.stopped:
-            yield moment, node
-    for failure in view.service.failures(status):
-        if is_barring(status, failure):
-            yield failure.time, failure.node
+def _wait_for_fencing(machine: Machine, view: View | Finding) -> View | Finding:
+    """Return the view once an ordinary failover, which looks the same at first, is ruled out."""
+    deadline = machine.clock.monotonic() + FENCING_WAIT
+    while _needs_takeover(view) and machine.clock.monotonic() < deadline:
+        machine.clock.sleep(5.0)
+        view = gather.read_view(machine)
+    return view
 
 
 def _sends_alerts(view: View | Finding) -> bool:
@@ -135,6 +128,9 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport,
     pause = monitor_pause.read(machine)
     is_updating = "update" in tasks or pause is not None and not pause.is_held
     problems = topics.problems(findings, was_fault=was_fault, is_updating=is_updating)
+    if _needs_takeover(view):
+        problems = [problem._replace(is_confirmed=True, grace=0.0) if problem.is_outage else problem
+                    for problem in problems]
     summary = f"{parts.describe_mail_flow(report)} on {report.mail.node}"
     if report.takeover.state == result.OK:
         summary += f", and {report.takeover.text}"

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Callable, Iterator
+from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node import documents
@@ -16,11 +16,12 @@ from mailha.site.watch_settings import STATE_DIRECTORY
 
 
 class BackupRecorder:
-    """Records one run of `mailha backup`."""
+    """Records one run of `mailha backup`, and tells the given nodes."""
 
-    def __init__(self, machine: Machine, warn: Callable[[str], None]) -> None:
+    def __init__(self, machine: Machine, warn: Callable[[str], None], nodes: Sequence[str]) -> None:
         self._machine = machine
         self._warn = warn
+        self._nodes = nodes
 
     def record(self, failure: str) -> None:
         """Record why the backup has failed, or with "" that it has succeeded."""
@@ -33,6 +34,7 @@ class BackupRecorder:
             documents.write(self._machine, BACKUP, result)
         except errors.Failed as error:
             self._warn(f"'mailha status' will not show this backup: {error}")
+        history.share(self._machine, self._nodes)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:

@@ -101,7 +101,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     view = roles.read_view(machine)
     # Unlike os.getcwd(), this works in a directory that has been deleted.
     calls = backup_programs.parse(command, os.environ, os.readlink("/proc/self/cwd"))
-    recorder = BackupRecorder(machine, terminal.warn)
+    recorder = BackupRecorder(machine, terminal.warn, view.situation.status.online)
     try:
         plan = _plan(machine, terminal, options, view)
         if plan is None:

@@ -261,7 +261,8 @@ def _show_next_steps(terminal: Terminal, site: model.Site, node: str) -> None:
     terminal.say(
         f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "
         "disk: it contains the passwords for the fencing devices, the alerts and the "
-        "site."
+        f"site. If your backup logs in to another server, give root on {node} that login, and "
+        "the server's host key."
     )
     if site.address_command:
         terminal.warn(
