@@ -309,3 +309,18 @@ def test_old_option_names_work_and_are_not_listed(arguments: list[str]) -> None:
     options = parser.parse_args(arguments)
     assert (options.switchover, options.mail_to) == (True, "a@b")
     assert "--move" not in parser.format_help() and "--letter-to" not in parser.format_help()
+
+
+def test_smtp_is_tested_although_postscreen_delays_the_banner(server, postfix, monkeypatch):
+    monkeypatch.setattr(mail, "TIMEOUT", 0.2)
+    say = Conversation.say
+
+    def delay_banner(client, text):
+        if text.startswith("220"):
+            threading.Timer(2 * mail.TIMEOUT, say, (client, text)).start()
+        else:
+            say(client, text)
+
+    monkeypatch.setattr(Conversation, "say", delay_banner)
+    assert mail.has_smtp("127.0.0.1")
+    DrillSender(mail.Smtp(account(server, letters_to="anna@town.example"), "smtp")).deliver()

@@ -3,14 +3,16 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from fake_pair import serving_pair
 from fake_pair.interruptions import abort, kill
 from fake_pair.machine import BOOT_TIME
-from fake_pair.mail_clients import PASSWORD
+from fake_pair.mail_clients import PASSWORD, Imap, Smtp
 
 from mailha.node.commands import ChildResult
-from mailha.site import history
+from mailha.site import history, watch_settings
 from mailha.tasks.drill.failover import QUERY_OPERATION_HISTORY
 
 FENCING_TIME = 10
@@ -112,3 +114,59 @@ def test_mail_runs_after_an_interruption_and_the_next_drill_passes(pair, interru
     assert code == 0, text
     assert pair.cluster.active == standby
     assert "cli-prefer" not in " ".join(pair.cluster.constraints)
+
+
+def test_drill_asks_for_no_account_if_there_is_a_test_mailbox(pair):
+    settings = f"test-mailbox: probe@example.com\ntest-user: probe\ntest-password: {PASSWORD}\n"
+    for machine in (pair.alice, pair.bob):
+        machine.write(watch_settings.FILE, settings, 0o600)
+    code, out, err = pair.run("drill", on="bob", stdin="y\n")
+    assert code == 0, err
+    assert "probe@example.com" in out and "first SMTP message accepted again" in out
+    assert drill(pair, on="alice", password="wrong")[0] == 3, "--account has priority"
+
+
+@pytest.mark.parametrize("error", [ConnectionRefusedError(), ConnectionResetError()])
+def test_server_without_port_143_is_drilled_on_993(pair, monkeypatch, error):
+    connect = Imap.connect
+
+    def only_993(client, address, port):
+        if port != 993:
+            raise error
+        connect(client, address, port)
+
+    monkeypatch.setattr(Imap, "connect", only_993)
+    assert "port 143" in drill(pair, "--port 143")[1]
+    assert drill(pair)[0] == 0
+
+
+def test_longer_outage_of_smtp_is_not_left_out(pair, monkeypatch):
+    def deliver(client, recipient, message):
+        if pair.clock.wall() < pair.cluster.fenced.get("alice", 0) + 20:
+            raise ConnectionRefusedError()
+        client.append(message)
+
+    monkeypatch.setattr(Smtp, "deliver", deliver)
+    assert "accepted for 30 s by SMTP, and for 10 s by IMAP" in drill(pair)[1]
+
+
+def test_drill_ends_when_the_mail_is_back_on_the_old_node(pair):
+    pair.cluster.broken["dovecot_imapd", "bob"] = "no certificate"
+    inbox, begin = dict(pair.inbox), pair.clock.wall()
+    code, text = drill(pair)
+    assert code == 1 and "bob has not taken over" in text and "; 0 of " in text
+    assert pair.clock.wall() - begin < BOOT_TIME + 60 and pair.inbox == inbox
+
+
+def test_drill_ends_if_the_power_cut_has_no_effect(pair):
+    pair.bob.children.answer(["/usr/sbin/fence_ipmi"])
+    begin = pair.clock.wall()
+    code, text = drill(pair)
+    assert code == 1 and "bob has not taken over" in text and pair.clock.wall() - begin < 300
+
+
+def test_drill_and_its_failover_are_known_after_its_node_has_died(pair):
+    assert drill(pair)[0] == 0
+    pair.cluster.leave(pair.bob)
+    report = json.loads(pair.run("status --json", on="alice")[1])
+    assert report["last_drill"]["time"] and "to bob" in report["last_failover"]["text"]

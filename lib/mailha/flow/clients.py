@@ -67,9 +67,18 @@ class SmtpClient:
         self._smtp.sock = connection
         return _line(*self._smtp.getreply())
 
-    def begin(self, address: str, port: int) -> None:
-        """Connect, and send EHLO or else HELO. Raises SmtpRefused."""
-        code, banner = self._connect(address, port)
+    def begin(self, address: str, port: int, dead_after: float = 0.0) -> None:
+        """Connect, and send EHLO or else HELO. Raises SmtpRefused.
+
+        dead_after: a shorter timeout for a machine that does not even acknowledge packets.
+        """
+        if dead_after:
+            self._smtp._host = address  # type: ignore[attr-defined]  # TLS needs it
+            self._smtp.sock = _connect_with_keepalive(address, port, dead_after)
+            self._smtp.sock.settimeout(self._smtp.timeout)
+            code, banner = self._smtp.getreply()
+        else:
+            code, banner = self._connect(address, port)
         if code != 220:
             self.disconnect()
             raise SmtpRefused(code, banner)
@@ -150,6 +159,15 @@ class SmtpClient:
     def _connect(self, address: str, port: int) -> tuple[int, bytes]:
         self._smtp._host = address  # type: ignore[attr-defined]  # TLS needs it
         return self._smtp.connect(address, port)
+
+
+def _connect_with_keepalive(address: str, port: int, timeout: float) -> socket.socket:
+    connection = socket.create_connection((address, port), timeout)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout * 1000))
+    return connection
 
 
 def _line(code: int, text: bytes) -> str:

@@ -24,7 +24,7 @@ def create_inbox(machine, site):
 
 
 class Client:
-    def connect(self, address, port):
+    def connect(self, address, port, dead_after=0):
         self._pair, self._address = current_pair(), address
         self._require_server()
 
@@ -44,7 +44,7 @@ class Client:
 @replaces("mailha.tasks.drill.mail.SmtpClient")
 class Smtp(Client):
     offers_tls = False
-    begin, disconnect = Client.connect, Client.close
+    begin = Client.connect
 
     def __init__(self, name, timeout):
         pass

@@ -12,14 +12,15 @@ from mailha.common import errors, text_files
 from mailha.console import questions
 from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
+from mailha.site import history, watch_settings
 from mailha.tasks import task, unit
 from mailha.tasks.drill import final_check, probe_messages, report
-from mailha.tasks.drill.mail import DrillAccount, has_smtp
+from mailha.tasks.drill.mail import DrillAccount, has_smtp, imap_port
 from mailha.tasks.drill.run import Drill, write_page
 
 DESCRIPTION = """\
 Test a failover: cut the power of the active node, let its watchdog reset it, or do a switchover.
-Meanwhile the drill delivers messages to an account that you choose. It reports how long each step
+Meanwhile the drill delivers messages to the test mailbox. It reports how long each step
 took, and whether a message was lost. Users get no mail during the drill, so choose a quiet hour.
 The command shows its plan and asks before it starts."""
 
@@ -41,16 +42,17 @@ def declare(parser: argparse.ArgumentParser) -> None:
                        help="let the watchdog reset the active node instead of using the BMC; this "
                             "is the default if there is no other fencing device")
     parser.add_argument("--account", metavar="NAME",
-                        help="the account that receives the test messages; they are deleted later")
+                        help="the account that receives the test messages; they are deleted later "
+                             "(default: the test mailbox)")
     parser.add_argument("--mail-to", metavar="ADDRESS",
                         help="the account's email address, for test messages over SMTP; '' to skip "
                              "SMTP (default: NAME, or NAME at each Postfix domain)")
     # the option's name up to release 0.2
     parser.add_argument("--letter-to", dest="mail_to", help=argparse.SUPPRESS)
-    parser.add_argument("--port", type=int, default=143, metavar="N",
-                        help="port of the IMAP server (default %(default)s)")
+    parser.add_argument("--port", type=int, metavar="N",
+                        help="port of the IMAP server (default: 143, or else 993)")
     parser.add_argument("--yes", action="store_true", help="start without asking; read the "
-                        "password from standard input")
+                        "password of --account from standard input")
     # Internal: the drill asks the formerly active node to deliver test messages, as a client.
     parser.add_argument("--visit", action="store_true", help=argparse.SUPPRESS)
 
@@ -72,7 +74,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                  f"over. That takes {'a' if drill.by_watchdog else 'half a'} minute, and longer "
                  "with large databases.")
     terminal.has_dialogue = True
-    account = _ask_account(options, drill.service.address)
+    account = _ask_account(machine, terminal, options, drill.service.address)
     addresses = _ask_addresses(machine, terminal, options, account)
     if not options.yes and not questions.ask_yes_no("begin", NO_TERMINAL_REMEDY):
         raise errors.Failed("nothing was done", remedy="run it again at a suitable time")
@@ -84,8 +86,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         result, refusals = drill.run(account, addresses, require_smtp=bool(options.mail_to))
     for line in report.text(result):
         terminal.line(line)
-    terminal.say(f"The same timeline as a chart: {write_page(machine, result)}. 'mailha why' shows "
-                 "the cluster's view.")
+    page = write_page(machine, result)
+    history.share(machine, [drill.old_node, drill.target])
+    terminal.say(f"The same timeline as a chart: {page}. 'mailha why' shows the cluster's view.")
     if result.lost:
         raise NegativeAnswer(f"{result.lost} acknowledged messages are lost")
     if refusals:
@@ -96,14 +99,21 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                    f"from {node}")
 
 
-def _ask_account(options: argparse.Namespace, server: str) -> DrillAccount:
-    """Return the test account, as given in the options or entered at the terminal."""
+def _ask_account(machine: Machine, terminal: Terminal, options: argparse.Namespace,
+                 server: str) -> DrillAccount:
+    """Return the account in the options, or else the test mailbox, or else ask for one."""
+    port, mark = options.port or imap_port(server), uuid.uuid4().hex
+    settings, _ = watch_settings.read(machine)
+    if settings.test_mailbox and settings.test_password and not options.account:
+        terminal.say(f"The messages go to the test mailbox, {settings.test_mailbox}.")
+        return DrillAccount(server, port, settings.test_user or settings.test_mailbox,
+                            settings.test_password, mark, settings.test_mailbox)
     name = options.account or questions.read(
         "login name of the account that receives the test messages: ", NO_TERMINAL_REMEDY)
     password = text_files.decode(os.fsencode(sys.stdin.readline()),
                                  "surrogateescape").rstrip("\n") \
         if options.yes else questions.read_secret("password: ", NO_TERMINAL_REMEDY)
-    return DrillAccount(server, options.port, name, password, uuid.uuid4().hex)
+    return DrillAccount(server, port, name, password, mark)
 
 
 def _ask_addresses(machine: Machine, terminal: Terminal, options: argparse.Namespace,
@@ -116,7 +126,7 @@ def _ask_addresses(machine: Machine, terminal: Terminal, options: argparse.Names
                      f"{account.server}.")
         return []
     addresses = [options.mail_to] if options.mail_to \
-        else probe_messages.addresses(machine, account.name)
+        else probe_messages.addresses(machine, account.letters_to or account.name)
     if not addresses and not options.yes:
         addresses = [questions.read("email address of this account: ", NO_TERMINAL_REMEDY)]
     if not addresses:

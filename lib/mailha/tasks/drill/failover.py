@@ -99,6 +99,17 @@ def has_moved(machine: Machine, mail: MailService, old_node: str) -> bool:
     return True
 
 
+def serves_since(machine: Machine, mail: MailService, node: str) -> float | None:
+    """Return when the mail started on a node: 0 if that is unknown, None if it does not run."""
+    try:
+        status = pacemaker.status(machine, QUERY_TIMEOUT)
+    except errors.MailhaError:
+        return None
+    if mail.node(status) != node or mail.is_changing(status):
+        return None
+    return mail.since(status) or 0.0
+
+
 def events(machine: Machine, mail: MailService, old_node: str, since: float) -> list[TimelineEvent]:
     """Return Pacemaker's steps since a given time. Pacemaker records times in whole seconds.
 

@@ -15,11 +15,20 @@ import time
 from email.utils import formatdate
 from typing import NamedTuple
 
-from mailha.flow.clients import REFUSED, SMTP_PORT, ImapClient, SmtpClient, reply_of
+from mailha.flow import mailbox, smtp
+from mailha.flow.clients import (
+    IMAP_PORT,
+    IMAPS_PORT,
+    REFUSED,
+    SMTP_PORT,
+    ImapClient,
+    SmtpClient,
+    reply_of,
+)
 
 TIMEOUT = 5.0
 """Timeout for each reply, in seconds. A dead node never replies, but the next attempt may reach the
-new active node.
+new active node. A living SMTP server gets as long as in the probe, for postscreen and filters.
 """
 
 PAUSE = 0.5
@@ -91,8 +100,8 @@ class Smtp(DeliveryPath):
             f"Message-ID: <{subject.replace(' ', '.')}@drill.invalid>\r\n\r\n"
             "A test of the failover.\r\n"
         )
-        with contextlib.closing(SmtpClient(None, TIMEOUT)) as client:
-            client.begin(self.account.server, SMTP_PORT)
+        with contextlib.closing(SmtpClient(None, smtp.TIMEOUT)) as client:
+            client.begin(self.account.server, SMTP_PORT, dead_after=TIMEOUT)
             if client.offers_tls:
                 client.start_tls()
             client.deliver(recipient, message)
@@ -126,7 +135,7 @@ class DrillSender:
         """Stop delivering."""
         self._stopped.set()
         if self._thread.ident:
-            self._thread.join(TIMEOUT * 3)
+            self._thread.join(smtp.TIMEOUT + TIMEOUT)
 
     def deliver(self) -> None:
         """Deliver one message, and record the server's reply. Raises one of REFUSED."""
@@ -183,7 +192,9 @@ class DrillMailbox:
         numbers = client.search("HEADER", "Subject", self.account.mark)
         # EXPUNGE would also remove messages that the user has marked as deleted and may want back,
         # so it is sent only if there are none.
-        already_deleted = client.search("DELETED")
+        already_deleted = set(client.search("DELETED"))
+        if already_deleted:  # the probe may be using this mailbox too
+            already_deleted -= set(client.search("HEADER", "Subject", mailbox.SUBJECT))
         for number in numbers:
             for header in client.subject_headers(str(number)).values():
                 self.arrived.add(header.split()[-1].decode("ascii", "replace"))
@@ -199,14 +210,23 @@ def log_in(account: DrillAccount) -> ImapClient:
     return client
 
 
+def imap_port(server: str) -> int:
+    """Return the first port with an IMAP server. Docker also accepts connections without one."""
+    for port in (IMAP_PORT, IMAPS_PORT):
+        with contextlib.suppress(*REFUSED):
+            ImapClient(server, port, TIMEOUT).close()
+            return port
+    return IMAP_PORT
+
+
 def has_smtp(server: str) -> bool:
     """Return True if an SMTP server sends a banner, even one that refuses the client."""
-    client = SmtpClient(None, TIMEOUT)
+    client = SmtpClient(None, smtp.TIMEOUT)
     try:
         client.connect(server, SMTP_PORT)
     except OSError:
         return False
-    client.disconnect()
+    client.close()
     return True
 
 

@@ -25,8 +25,9 @@ class DrillReport(NamedTuple):
     """The result of a drill.
 
     begin: when the drill began, in seconds since 1970.
-    outage_seconds: the length of the period in which no message was accepted.
+    outage_seconds: the length of the period in which no message was accepted by IMAP.
     accepted, lost: message counts.
+    smtp_outage_seconds: None for a drill without SMTP.
     """
 
     description: str
@@ -35,6 +36,7 @@ class DrillReport(NamedTuple):
     outage_seconds: float
     accepted: int
     lost: int
+    smtp_outage_seconds: float | None = None
 
 
 def text(report: DrillReport) -> list[str]:
@@ -47,7 +49,10 @@ def text(report: DrillReport) -> list[str]:
 
 def outage(report: DrillReport) -> str:
     """Return the line that says how long users were without mail."""
-    return f"no message was accepted for {report.outage_seconds:.0f} s"
+    text = f"{report.outage_seconds:.0f} s"
+    if report.smtp_outage_seconds is not None:
+        text = f"{report.smtp_outage_seconds:.0f} s by SMTP, and for {text} by IMAP"
+    return f"no message was accepted for {text}"
 
 
 def verdict(report: DrillReport) -> str:
@@ -65,6 +70,7 @@ def page(report: DrillReport) -> str:
                  f"margin-left: {100 * begin / longest:.1f}%; "
                  f'width: {100 * max(0.0, end - begin) / longest:.1f}%"></div></td>'
                  f"<td>{end:.0f} s</td></tr>\n")
+    sentence = outage(report)
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(report.begin))
     return f"""<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>Failover of {when}</title>
@@ -75,7 +81,7 @@ def page(report: DrillReport) -> str:
 <p>{_escape(report.description)}</p>
 <table>
 {rows}</table>
-<p>{outage(report).capitalize()}.</p>
+<p>{sentence[0].upper()}{sentence[1:]}.</p>
 <p class="{'bad' if report.lost else 'good'}"><strong>{verdict(report)}</strong></p>
 </body></html>
 """

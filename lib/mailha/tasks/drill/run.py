@@ -11,12 +11,13 @@ from typing import Callable, Sequence
 from mailha.check import safety
 from mailha.cluster import cib, pacemaker, witness
 from mailha.common import errors
+from mailha.console.terminal import NegativeAnswer
 from mailha.findings.finding import CRITICAL, WARNING
 from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.flow.clients import REFUSED, ImapRefused
 from mailha.node.machine import Machine
 from mailha.site import address_move, history, watch_settings
-from mailha.status import routed
+from mailha.status import failovers, routed
 from mailha.tasks.drill import failover, final_check, probe_messages, report, watchdog
 from mailha.tasks.drill.failover import TimelineEvent
 from mailha.tasks.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
@@ -27,6 +28,9 @@ TIMEOUT = 900.0
 """How long to wait for the mail service, and then for the previously active node, in seconds. A
 large database needs time to recover, and greylisting takes a few minutes.
 """
+
+NO_EFFECT_AFTER = 240.0
+"""A node that still serves after this many seconds has survived the fault, even a watchdog's."""
 
 EXTRA_DELIVERY_TIME = 5.0
 """How long to keep delivering messages after the mail service is up again, in seconds."""
@@ -52,6 +56,7 @@ class Drill:
         self._machine, self._inform, self._warn = machine, inform, warn
         self._switchover = switchover
         self._routed_at = 0.0
+        self._has_moved = False
         self._reasons = RefusalPrinter(machine.clock, inform)
         try:
             self._cib = cib.read(machine, failover.QUERY_TIMEOUT)
@@ -96,9 +101,9 @@ class Drill:
 
         addresses: the possible email addresses of the account; empty for a drill without SMTP.
         require_smtp: fail if none of the addresses works.
-        Raises errors.Failed.
+        Raises errors.Failed, or NegativeAnswer if the mail has ended up on the old node.
         """
-        senders = [DrillSender(Imap(account))]
+        senders = [DrillSender(Imap(account._replace(letters_to="")))]
         require_login(senders[0])
         mailbox = DrillMailbox(account)
         if addresses:
@@ -114,21 +119,30 @@ class Drill:
         for sender in senders:
             accepted += [word for word, _ in sender.accepted]
         lost = probe_messages.count_lost(self._machine, mailbox, accepted, self._reasons, TIMEOUT)
+        if not self._has_moved:
+            raise NegativeAnswer(
+                f"{self.target} has not taken over, and the mail service runs on {self.old_node}; "
+                f"{lost} of {len(accepted)} acknowledged messages lost",
+                remedy="'mailha why' and 'mailha check' show the cause",
+            )
+        with contextlib.suppress(errors.MailhaError):
+            status = pacemaker.status(self._machine, failover.QUERY_TIMEOUT)
+            failovers.record(self._machine, self.service, status)
+        outages = []
         events = failover.events(self._machine, self.service, self.old_node, begin)
         for sender, protocol in zip(senders, ("IMAP", "SMTP")):
-            resumed = sender.outage(begin)[1]
+            stopped, resumed = sender.outage(begin)
+            outages.append(max(resumed, self._routed_at) - stopped)
             events.append(
                 TimelineEvent(f"first {protocol} message accepted again", resumed, resumed)
             )
-        stopped, resumed = senders[0].outage(begin)
         if self._routed_at:
             events.append(
                 TimelineEvent("address routed by the provider", self._routed_at, self._routed_at)
             )
-            resumed = max(resumed, self._routed_at)
         events.sort(key=lambda event: event.end)
         return DrillReport(
-            self.description, begin, events, resumed - stopped, len(accepted), lost
+            self.description, begin, events, outages[0], len(accepted), lost, *outages[1:]
         ), refused
 
     def _require_spare_vote(self) -> None:
@@ -181,9 +195,10 @@ class Drill:
     def _fail_over(self, senders: Sequence[DrillSender]) -> float:
         """Cause the fault while the senders run, and wait for recovery. Return the start time."""
         machine = self._machine
+        last_start = failover.serves_since(machine, self.service, self.old_node) or 0.0
         for sender in senders:
             sender.start()
-        begin, deadline = machine.clock.wall(), machine.clock.monotonic() + TIMEOUT
+        begin = machine.clock.wall()
         fault = contextlib.ExitStack()
         try:
             if self.by_watchdog:
@@ -193,7 +208,7 @@ class Drill:
             self._inform("The drill has started. Waiting until messages are accepted again.")
             if self._switchover:
                 failover.move(machine, self.service, self.target)
-            self._wait_for_mail(senders, deadline)
+            self._wait_for_mail(senders, last_start)
             self._wait_for_provider()
             machine.clock.sleep(EXTRA_DELIVERY_TIME)
         except KeyboardInterrupt:
@@ -208,11 +223,16 @@ class Drill:
                 sender.stop()
         return begin
 
-    def _wait_for_mail(self, senders: Sequence[DrillSender], deadline: float) -> None:
-        """Wait until the group has moved, and each sender has delivered a message since then."""
-        clock, moved_at = self._machine.clock, 0.0
-        while not moved_at or any(sender.accepted[-1][1] < moved_at for sender in senders):
-            if clock.monotonic() > deadline:
+    def _wait_for_mail(self, senders: Sequence[DrillSender], last_start: float) -> None:
+        """Wait until the group runs again, and each sender has delivered a message since then.
+
+        last_start: when the group started on the old node, before the drill.
+        """
+        clock, running_at = self._machine.clock, 0.0
+        begin = clock.monotonic()
+        while not running_at or any(sender.accepted[-1][1] < running_at for sender in senders):
+            waited = clock.monotonic() - begin
+            if waited > TIMEOUT:
                 reasons = "; ".join(
                     f"{sender.path.endpoint()}: {sender.refusal}"
                     for sender in senders
@@ -224,8 +244,13 @@ class Drill:
                 )
             clock.sleep(1.0)
             self._reasons.report_senders(senders)
-            if not moved_at and failover.has_moved(self._machine, self.service, self.old_node):
-                moved_at = clock.wall()
+            since = failover.serves_since(self._machine, self.service, self.old_node)
+            if since is not None and (since > last_start or waited > NO_EFFECT_AFTER):
+                running_at, self._has_moved = running_at or clock.wall(), False
+            elif not self._has_moved and failover.has_moved(
+                self._machine, self.service, self.old_node
+            ):
+                running_at, self._has_moved = clock.wall(), True
 
     def _wait_for_provider(self) -> None:
         """Wait for an address that a command moves. The active node reaches it even before."""
@@ -237,7 +262,7 @@ class Drill:
     def _final_check(self, account: DrillAccount) -> tuple[list[str], list[str]]:
         """Test login and delivery from the previously active node; see final_check.wait()."""
         node = self.old_node
-        if self._here != self.target:
+        if self._here != self.target or not self._has_moved:
             return [], []
         if not self._has_ssh:
             self._warn(
