@@ -12,12 +12,12 @@ REFUSED = b"ssh: connect to host bob port 22: Connection refused"
 def output_without_ssh(pair, line, stderr):
     for program in ("ssh", "/usr/bin/ssh"):
         pair.alice.children.answer([program], code=255, stderr=stderr)
-    code, out, err = pair.run(line, on="alice", stdin="1\n")
+    code, out, err = pair.run(line, on="alice", stdin="yes\n")
     assert code != 0
     return " ".join((out + err).split())
 
 
-@pytest.mark.parametrize("line", ["grow --yes", "update --yes", "status --probe", "setup --change"])
+@pytest.mark.parametrize("line", ["grow --yes", "update --yes", "status --probe", "setup"])
 @pytest.mark.parametrize("stderr", [REFUSED, REFUSED.replace(b"refused", b"timed out")])
 def test_port_is_named_with_the_way_to_change_it(line, stderr):
     text = output_without_ssh(serving_pair(), line, stderr)
