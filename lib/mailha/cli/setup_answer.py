@@ -27,6 +27,7 @@ MODULES = {
     "blocks": "mailha.steps.blocks",
     "bmc": "mailha.steps.bmc",
     "configuration": "mailha.steps.configuration",
+    "continuity": "mailha.tasks.setup.steps.continuity",
     "data": "mailha.tasks.setup.steps.data",
     "delivery": "mailha.flow.delivery",
     "dissolve": "mailha.tasks.setup.dissolve",

@@ -130,6 +130,8 @@ class Product:
     """The names of other products that it includes. These do not count as separate products."""
     starts: Sequence[str] = ()
     """Units of other software that its agent starts when it needs them."""
+    prepares: Sequence[str] = ()
+    """Units without a process that its agent runs before the services, such as a firewall."""
     any_uid: bool = False
     """True if its agent changes the owner of the data at start, so the nodes' uids may differ."""
     has_instances: bool = False
@@ -152,6 +154,14 @@ class Product:
     def type(self) -> str:
         """Return its agent's type, as written in the cluster configuration."""
         return f"ocf:mailha:{self.agent.name}"
+
+    @property
+    def service_units(self) -> set[str]:
+        """Return the names that the units of its services may have."""
+        names = {name for name in self.units if "*" not in name}
+        for service in self.services.values():
+            names.update([service.unit, *service.other_units])
+        return names
 
     def runs(self, resource: Resource) -> bool:
         """Return True if a resource runs this product, through its agent or through systemd."""

@@ -21,6 +21,11 @@ TABLE = "/run/rehearsal.nft"
 """Stands for the table in the kernel, which a reboot removes too."""
 
 
+@on("new")
+def leave_out_no_unit(machine):
+    machine.left_out = set()  # the units that no agent starts
+
+
 @program("nft")
 def change_table(machine, command):
     if command.arguments == [f"list table {incoming.TABLE}"]:
@@ -91,8 +96,14 @@ def _switch_units(machine, action, resource):
     if action == "stop":
         records.remove(machine, resource)
     elif names:
+        names = [name for name in names if name not in machine.left_out]
         machine.write(records.path_of(resource), "manager systemd\n")
     machine.execute("systemctl", action, *names)
+
+
+@remote("continuity.recorded_units")
+def recorded_units(machine, resources):
+    return []
 
 
 @remote("unit_failures.not_loaded")

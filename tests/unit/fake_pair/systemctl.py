@@ -117,6 +117,7 @@ def _show(machine, command, names):
             "UserspaceTimestamp": f"@{machine.booted_at + machine.clock.wall_offset:.0f}",
             "UserspaceTimestampMonotonic": str(1_000_000 + machine.boots),
             **dict.fromkeys(("Triggers", "TriggeredBy", "WantedBy", "RequiredBy"), ""),
+            **dict.fromkeys(("BoundBy", "ConsistsOf", "Transient"), ""),
             **machine.relations.get(unit.name, {}),
         }
         if not set(wanted) <= set(known):

@@ -50,6 +50,7 @@ from mailha.steps.step import Step
 from mailha.tasks.setup.steps import (
     accepted_mail,
     baseline,
+    continuity,
     data,
     incoming,
     kept,
@@ -150,6 +151,7 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
         *_steps_while_serving(pair, plan, copy, results),
         *_steps_until_commit(pair, plan, copy, results),
         *_steps_after_commit(pair, plan),
+        continuity.VerifyUnits(pair, results.running),
     ]
 
 

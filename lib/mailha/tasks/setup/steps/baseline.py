@@ -17,13 +17,14 @@ from mailha.site.docker import engine
 from mailha.site.model import Pair
 from mailha.steps import configuration, docker, watch_timer
 from mailha.steps.state import Uncommitted
-from mailha.tasks.setup.steps import program_settings
+from mailha.tasks.setup.steps import continuity, program_settings
 
 
 @dataclass
 class RehearsalResults:
     """The results that the steps of one rehearsal share.
 
+    running: the units that run on the single server, and must run in the cluster.
     reached: the standard ports on which the standby can reach the single server.
     nodes: the fixed and floating addresses, which are not locked out.
     networks: the subnets of the containers, which are not locked out.
@@ -38,6 +39,7 @@ class RehearsalResults:
     tests: the periods in which only a test message has arrived.
     """
 
+    running: list[str] = field(default_factory=list)
     reached: list[int] = field(default_factory=list)
     nodes: list[str] = field(default_factory=list)
     networks: list[str] = field(default_factory=list)
@@ -82,6 +84,7 @@ class Baseline(Uncommitted):
         self._findings.exempt = containers["resolvers"]
         self._findings.queues += containers["queues"]
         self._update_listeners()
+        self._findings.running += continuity.running_units(self.node, self.site.contents)
         self._probe()
         servers = self.node.call(
             configuration.remote_servers,

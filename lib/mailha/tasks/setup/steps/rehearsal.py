@@ -31,7 +31,7 @@ from mailha.site.model import Pair, Site
 from mailha.site.units import ports_of
 from mailha.steps import docker, units, users
 from mailha.steps.state import Uncommitted
-from mailha.tasks.setup.steps import accepted_mail, data, incoming, routed
+from mailha.tasks.setup.steps import accepted_mail, continuity, data, incoming, routed
 from mailha.tasks.setup.steps.baseline import RehearsalResults
 from mailha.tasks.setup.steps.transfer import CopyState
 
@@ -136,6 +136,7 @@ class Rehearse(Uncommitted):
         for resource in _resources(self.site):
             self._start(resource, begin)
         require_listeners(self.node, self.site.contents, begin)
+        continuity.require_started_by_agents(self.node, self.site.contents, self._findings.running)
         self._findings.reached = routed.rehearse(self.pair, self.node, self._findings.reached)
         self._require_ports()
         observed = self._findings.observed[self.node.name] = self.node.call(
