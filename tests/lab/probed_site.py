@@ -88,6 +88,8 @@ from mailha.site.watch_settings import WatchSettings
 options = json.loads(sys.argv[1])
 machine, MailService.addresses = Machine(), ["{ADDRESS}", "{ADDRESS6}"]
 machine.clock.wall = lambda: time.time() + options["later"]
+own = machine.sockets.local_addresses() - {{"{STRANGER}"}}
+machine.sockets.local_addresses = lambda: own
 mailbox.ARRIVAL_TIMEOUT = options["arrival"]
 print(json.dumps(dataclasses.asdict(probe.run(
     machine, MailService("dovecot", "Dovecot", [], "{ADDRESS}", [], True),
@@ -99,7 +101,9 @@ _OFFER = f"""
 import smtplib
 client = smtplib.SMTP("{ADDRESS}", 25, "mx.example.net", 60, ("{STRANGER}", 0))
 client.ehlo(), client.mail("carl@example.net")
-print(client.rcpt("{PROBE}")[0])
+code = client.rcpt("{PROBE}")[0]
+print(client.data("Subject: hello")[0] if code == 250 else code)
+client.quit()
 """
 
 
@@ -152,7 +156,7 @@ class ProbedSite:
         return self.probe(**options).verdict()
 
     def reply_to_stranger(self):
-        """Return the code that a real client outside mynetworks gets for RCPT."""
+        """Return the code that a real client outside mynetworks gets for a message."""
         return int(self._run("python3", "-c", _OFFER))
 
     def _reload(self, script, master, children):

@@ -152,7 +152,8 @@ def test_probe_counts_a_long_queue_and_reads_only_its_beginning(node):
     assert node.python("""
 queue_files.LONG = 2
 [instance] = instances.running(machine)
-print(len(postqueue.sample(machine, instance)), postqueue.length(machine, instance))""") == "2 3"
+sample, length = postqueue.sample(machine, instance)
+print(len(sample), length)""") == "2 3"
 
 
 def test_running_probe_does_not_keep_the_mail_disk_busy(node):

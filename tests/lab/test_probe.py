@@ -10,8 +10,8 @@ import pytest
 
 from conftest import SUITE
 from mailserver.recipe import DOVECOT
-from probed_site import (ADDRESS, ADDRESS6, GREYLISTING, PROBE, SILENT_PORT, TEMPFAILING_MILTER,
-                         ProbedSite)
+from probed_site import (ADDRESS, ADDRESS6, GREYLISTING, PROBE, SILENT_PORT, STRANGER,
+                         TEMPFAILING_MILTER, ProbedSite)
 from twonode import layer
 from twonode.bare import BareSandbox
 from waiting import wait_for
@@ -29,6 +29,17 @@ postconf -M 'policy/unix=policy unix - n n - 0 spawn user=nobody argv=/opt/polic
 POSTSCREEN = """
 postconf -M 'smtp/inet=smtp inet n - y - 1 postscreen' 'smtpd/pass=smtpd pass - - n - - smtpd'
 postconf postscreen_cache_map=
+"""
+UNSTEADY_POLICY = f"""{CRASHING_POLICY}
+cat >/opt/policy <<'END'
+#!/bin/sh
+while read line; do
+    [ "$line" ] && continue
+    if mkdir /tmp/odd 2>/dev/null; then action=DUNNO; else rmdir /tmp/odd; action='451 4.3.0 x'; fi
+    printf 'action=%s\\n\\n' "$action"
+done
+END
+postconf smtpd_restriction_classes=unsteady 'unsteady=check_policy_service unix:private/policy'
 """
 DEAD_RESOLVER = "echo 'nameserver 127.0.0.9' >/var/spool/postfix/etc/resolv.conf\n"
 
@@ -204,3 +215,35 @@ def test_message_that_the_next_probe_finds_queued_is_unknown(site):
     assert site.probe(arrival=0).verdict()[0] == "ok"
     state, text = site.probe(arrival=0).verdict()
     assert state == "unknown" and "waiting in the queue" in text
+
+
+def test_relay_that_bounces_everything_is_a_warning_until_the_reload(site):
+    site.change_postfix("postconf 'relayhost=[127.0.0.1]:2526'\n"
+                        "smtp-sink -u nobody -f rcpt 127.0.0.1:2526 5 </dev/null >/dev/null 2>&1 &")
+    wait_for("the relay", lambda: site.sh("ss -Hltn sport = 2526"))
+    site.sh(f"echo x | sendmail -N never -f {PROBE} x@a.example x@b.example x@c.example")
+    wait_for("the bounces", lambda: site.log().count("status=bounced") == 3)
+    assert failures(site.probe()) == [("outgoing", "warning")]
+    site.change_postfix("postconf relayhost=")
+    assert not failures(site.probe())
+
+
+def test_every_second_session_failing_is_a_warning_until_the_reload(site):
+    site.change_postfix(
+        UNSTEADY_POLICY + restrict(f"check_client_access inline:{{{STRANGER}=unsteady}}"))
+    assert [site.reply_to_stranger() for _ in range(10)] == [250, 451] * 5
+    wait_for("the deliveries", lambda: site.log().count("status=sent") == 5)
+    assert failures(site.probe()) == [("incoming", "warning")]
+    site.change_postfix(":")
+    assert not failures(site.probe())
+
+
+@pytest.mark.parametrize("stage", ["end_of_data", variant("client", id="client")])
+def test_rejected_probe_is_green_once_other_mail_is_delivered(site, stage):
+    site.change_postfix(f"postconf 'smtpd_{stage}_restrictions=permit_sasl_authenticated "
+                        f"check_client_access inline:{{{ADDRESS}=REJECT}}'")
+    assert failures(site.probe()) == [("message", "warning")]
+    assert site.reply_to_stranger() == 250
+    wait_for("the deliveries", lambda: site.log().count("status=sent") == 3)
+    state, text = site.probe().verdict()
+    assert state == "ok" and "other mail is delivered" in text

@@ -14,18 +14,20 @@ from mailha.flow import mailbox, outgoing, queue, smtp
 from mailha.flow.attempts import Attempts, Pauses
 from mailha.flow.clients import ImapClient
 from mailha.flow.dependencies import tests as dependency_tests
-from mailha.flow.result import Outcome, ProbeResult
+from mailha.flow.result import LogSummary, Outcome, ProbeResult
 from mailha.node.commands import ChildResult
 from mailha.products.postfix import dependencies as postfix
-from mailha.products.postfix import instances, smtpd
+from mailha.products.postfix import instances, maillog, smtpd
 from mailha.products.postfix.dependencies import Dependency
 from mailha.products.postfix.postqueue import QueuedMail
+from mailha.products.postfix.traffic import LoggedTraffic
 
 DEFAULTS = """\
 command_directory = /usr/sbin
 queue_directory = /var/spool/postfix
 alias_maps = hash:/etc/aliases, nis:mail.aliases
 milter_default_action = tempfail
+mail_owner = root
 lmtp_tcp_port = 24
 smtp_tcp_port = smtp
 minimal_backoff_time = 30s
@@ -101,13 +103,18 @@ def test_a_dead_filter_that_postfix_skips_is_a_warning(tmp_path):
     assert test().state == "warning" and "mail bypasses it" in test().text
 
 
-def test_the_socket_of_a_chrooted_service_is_found_in_the_queue(tmp_path):
+@pytest.mark.parametrize("setting, state", [
+    ("smtpd_milters =", "critical"), ("smtpd_data_restrictions = check_policy_service", "unknown")])
+def test_hung_service_in_the_chroot_is_not_ok(tmp_path, monkeypatch, setting, state):
+    monkeypatch.setattr(postfix, "TIMEOUT", 0.01)
+    monkeypatch.setattr("mailha.flow.dependencies.CLOSE_TIMEOUT", 0.01)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "m"))
         listener.listen()
         [test] = dependency_tests(FakeMachine(), instance(
-            f"queue_directory = {tmp_path}\nsmtpd_milters = unix:/m"))
-        assert test().state == "ok"
+            f"queue_directory = {tmp_path}\n{setting} unix:/m"))
+        outcome = test()
+    assert outcome.state == state and outcome.text.endswith(("(timed out)", "does not react"))
 
 
 def serve(monkeypatch, replies):
@@ -136,6 +143,8 @@ def serve(monkeypatch, replies):
     ("RCPT", "450 4.2.0 <a@example.com>: Recipient address rejected: Greylisted", "unknown"),
     ("RCPT", "451 4.7.1 Greylisting in action, please come back later", "unknown"),
     ("RCPT", "451 4.7.1 Try again later", "unknown"),
+    ("RCPT", "451 4.7.1 <a@example.com>: Recipient address rejected: Intentional policy rejection",
+     "unknown"),
     ("RCPT", "452 4.2.2 Mailbox is full", "unknown"),
     ("RCPT", "552 5.2.2 Quota exceeded", "unknown"),
     ("RCPT", "550 5.1.1 User unknown", "unknown"),
@@ -169,8 +178,7 @@ def waiting(recipient, age=100, reason=REFUSED, place="deferred"):
     (waiting("b@elsewhere.example"), "ok")])
 def test_mail_is_stuck_if_two_mailboxes_missed_their_retry(other, state):
     machine, site = FakeMachine(), instance("virtual_mailbox_domains = example.com hash:/domains")
-    machine.children.answer(["/usr/sbin/postmap"], function=lambda ran: ChildResult(
-        int("in-a-table.example" not in ran.argv)))
+    machine.children.answer(["/usr/sbin/postmap"], stdout=b"in-a-table.example\tx\n")
     local, _ = queue.split(machine, site, [waiting("a@example.com"), other])
     outcome = queue.evaluate(site, local, 1000)
     assert outcome.state == state and (state == "ok" or REFUSED in outcome.text)
@@ -218,8 +226,9 @@ def test_outgoing_mail_that_stops_leaving_is_a_warning(main, mail, log, state):
     machine = FakeMachine()
     machine.clock.wall = lambda: 10000
     machine.children.answer(["journalctl"], stdout=log.encode())
-    result = ProbeResult(10000, since=100)
-    assert outgoing.test(machine, instance(main), mail, result, "").state == state
+    site, summary = instance(main), LogSummary(100, 10000) if log else LogSummary()
+    outgoing.record(site, LoggedTraffic(site, maillog.read(machine, site, 0), set()), summary, "")
+    assert outgoing.test(site, mail, summary, 100, 10000).state == state
 
 
 @pytest.mark.parametrize("main, restriction", [

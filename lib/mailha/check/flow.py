@@ -47,6 +47,11 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
         yield Finding(catalog.MAIL_FLOW, CRITICAL if is_outage else WARNING, test.headline,
                       "This problem does not trigger a failover." if is_outage
                       else "Mail may be disrupted.", test.remedy, active)
+    if probed and probed[0].policy_reply and probed[0].verdict()[0] == result.OK:
+        yield Finding(catalog.PROBE_REFUSED, NOTE,
+                      f"a policy of the site answers the probe with '{probed[0].policy_reply}'",
+                      "The probe cannot test the delivery of a message.", result.EXEMPT_REMEDY,
+                      active)
     if probed:
         yield from certificates.find_presented_problems(probed[0].certificates, facts.time, active)
     if facts.has_timer is False:

@@ -178,6 +178,7 @@ MENDED_MAILBOX = Kind("mended-mailbox", OWN, effects.NO_EFFECT)
 # The probe. A switchover or an update may be the remedy for a fault of the flow.
 MAIL_FLOW = Kind("mail-flow", MAIL, effects.NO_EFFECT)
 NOT_PROBED = Kind("not-probed", OWN, effects.NO_EFFECT)
+PROBE_REFUSED = Kind("probe-refused", OWN, effects.NO_EFFECT)
 PROBE_OLD = Kind("probe-old", OWN, effects.NO_EFFECT)
 
 # The regular switchover

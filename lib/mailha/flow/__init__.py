@@ -10,6 +10,7 @@ certificates    the certificates that these ports present
 dependencies    the filters, policy services, LMTP servers and lookup tables of the MTA
 queue           local mail that is stuck
 outgoing        outgoing mail that has stopped leaving
+real_mail       what the log shows about incoming mail
 mailbox         logs in to the test mailbox and delivers a message to it
 attempts        the tests that depend on their earlier results
 result          the result of a probe

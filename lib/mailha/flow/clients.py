@@ -57,8 +57,9 @@ class SmtpClient:
         """True if the reply to EHLO lists STARTTLS."""
         return self._smtp.has_extn("starttls")
 
-    def connect(self, address: str, port: int) -> str:
-        """Connect, and return the banner."""
+    def connect(self, address: str, port: int, source: str = "") -> str:
+        """Connect, and return the banner. source: the address to connect from."""
+        self._smtp.source_address = (source, 0) if source else None
         return _line(*self._connect(address, port))
 
     def attach(self, connection: socket.socket) -> str:

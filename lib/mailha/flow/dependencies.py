@@ -7,6 +7,8 @@ One SMTP session uses only some of them, and its reply does not name the one tha
 from __future__ import annotations
 
 import functools
+import socket
+import struct
 from typing import Callable
 
 from mailha.common import errors
@@ -22,6 +24,13 @@ LOOKUP_KEY = "probe@mailha.invalid"
 """The key that is looked up in each table. No table contains it; the lookup only has to
 complete."""
 
+CLOSE_TIMEOUT = 5.0
+"""Seconds in which a service should notice that its client has left."""
+
+# Version 6 of the milter protocol, with all actions and steps, as Postfix offers it.
+_MILTER_OFFER = struct.pack("!IcIII", 13, b"O", 6, 0x1FF, 0x1FFFFF)
+_MILTER_QUIT = struct.pack("!Ic", 1, b"Q")
+
 _NAMES = {FILTER: "the filter", POLICY: "the policy service", DELIVERY: "the LMTP server",
           TABLE: "the table server"}
 
@@ -35,16 +44,23 @@ def tests(machine: Machine, instance: PostfixInstance) -> list[Callable[[], Outc
 
 
 def _test_service(instance: PostfixInstance, dependency: Dependency) -> Outcome:
-    """Connect to a service, read its banner if it has one, and disconnect."""
+    """Make a service react. The kernel accepts connections even for a service that hangs."""
     kind, address = dependency.kind, dependency.address
     name = f"{_NAMES[kind]} at {address}"
     try:
         with connect(instance, address) as connection:
-            if not dependency.has_banner:
-                return Outcome(kind, address, OK, f"{name} accepts connections")
+            if not dependency.has_banner and kind != FILTER:
+                if _closes(connection):
+                    return Outcome(kind, address, OK, f"{name} accepts connections")
+                return Outcome(kind, address, UNKNOWN, f"{name} does not react", "restart it")
+            banner = ""
             with connection.makefile("rb") as stream:
-                banner = text_of(stream.readline(1000))
-                if banner.startswith("220"):
+                if not dependency.has_banner:
+                    connection.sendall(_MILTER_OFFER)
+                    if stream.read(len(_MILTER_OFFER))[4:5] == b"O":
+                        connection.sendall(_MILTER_QUIT)
+                        return Outcome(kind, address, OK, f"{name} answers")
+                elif (banner := text_of(stream.readline(1000))).startswith("220"):
                     connection.sendall(b"QUIT\r\n")
                     stream.readline(1000)
                     return Outcome(kind, address, OK, f"{name} answers")
@@ -57,6 +73,17 @@ def _test_service(instance: PostfixInstance, dependency: Dependency) -> Outcome:
                    f"{name} {problem}",
                    "start the service; 'systemctl --failed' and 'journalctl -e' show which unit is "
                    "down, and why")
+
+
+def _closes(connection: socket.socket) -> bool:
+    """Return True if a service ends an empty session. A request could change its records."""
+    connection.settimeout(CLOSE_TIMEOUT)
+    try:
+        connection.shutdown(socket.SHUT_WR)
+        connection.recv(1000)
+    except OSError as error:
+        return not isinstance(error, socket.timeout)
+    return True
 
 
 def _test_table(machine: Machine, instance: PostfixInstance, table: str) -> Outcome:

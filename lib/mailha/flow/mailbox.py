@@ -8,7 +8,7 @@ import email.policy
 import re
 import secrets
 from email.utils import formatdate
-from typing import Callable, Sequence
+from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.flow import queue, smtp
@@ -134,10 +134,13 @@ class RoundTrip:
         self._recipient = recipient
         self.is_overdue = False
 
-    def run(self, session: smtp.SmtpSession) -> Outcome:
-        """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED."""
+    def run(self, session: smtp.SmtpSession, queues: Mapping[str, list[QueuedMail]]) -> Outcome:
+        """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED.
+
+        queues: the queued mail at the start of the probe, by the name of the instance.
+        """
         has_late_message = delete_test_messages(self._client)
-        earlier = self._queued_messages(postqueue.sample)
+        earlier = self._queued_messages(queues)
         if not self._retry_queued_message(earlier):
             try:
                 reply = session.send(test_message(self._recipient))
@@ -169,19 +172,15 @@ class RoundTrip:
         return any(has_new)
 
     def _queued_messages(
-        self, read: Callable[[Machine, PostfixInstance], list[QueuedMail]]
+        self, queues: Mapping[str, list[QueuedMail]]
     ) -> list[tuple[PostfixInstance, QueuedMail]]:
         """Return the queued test messages, by local part: an alias may have changed the domain."""
         user = self._recipient.lower().partition("@")[0]
         waiting = []
         for instance in self._instances:
-            with contextlib.suppress(errors.Failed):
-                waiting += [
-                    (instance, mail)
-                    for mail in read(self._machine, instance)
-                    if mail.sender == postqueue.NULL_SENDER
-                    and mail.recipient.partition("@")[0] == user
-                ]
+            for mail in queues.get(instance.name, ()):
+                if mail.sender == postqueue.NULL_SENDER and mail.recipient.split("@")[0] == user:
+                    waiting.append((instance, mail))
         return waiting
 
     def _retry_queued_message(self, waiting: Sequence[tuple[PostfixInstance, QueuedMail]]) -> bool:
@@ -198,7 +197,11 @@ class RoundTrip:
 
     def _explain_missing_message(self) -> Outcome:
         """Return why no test message has arrived."""
-        mail = next((mail for _, mail in self._queued_messages(postqueue.read)), None)
+        queues = {}
+        for instance in self._instances:
+            with contextlib.suppress(errors.Failed):
+                queues[instance.name] = postqueue.read(self._machine, instance)
+        mail = next((mail for _, mail in self._queued_messages(queues)), None)
         if mail is None:
             return self._outcome(WARNING, "is accepted but does not arrive")
         if mail.queue == "hold":

@@ -3,7 +3,8 @@
 
 Every queue has old mail for dead or misspelt domains. So there is a warning only if the relay host
 or several unrelated domains fail, and no message has left since the first of them was queued.
-Bounces and held mail do not count, and neither does a server that defers one recipient.
+Mail from the null sender and held mail do not count, nor does a server that defers one recipient.
+Mail that bounces leaves nothing in the queue, so the log is judged by the same rule.
 """
 
 from __future__ import annotations
@@ -11,12 +12,11 @@ from __future__ import annotations
 import re
 from typing import NamedTuple, Sequence
 
-from mailha.common import errors
-from mailha.flow.result import OK, OUTGOING, UNKNOWN, WARNING, Outcome, ProbeResult, duration
-from mailha.node.machine import Machine
-from mailha.products.postfix import deliveries
+from mailha.flow import queue
+from mailha.flow.result import OK, OUTGOING, UNKNOWN, WARNING, LogSummary, Outcome, duration
 from mailha.products.postfix.instances import PostfixInstance, words
 from mailha.products.postfix.postqueue import NULL_SENDER, QueuedMail
+from mailha.products.postfix.traffic import LoggedDelivery, LoggedTraffic
 
 STALL_LIMIT = 30 * 60.0
 """How long no mail must have left, in seconds."""
@@ -24,6 +24,13 @@ STALL_LIMIT = 30 * 60.0
 MIN_DOMAINS = 3
 """How many unrelated domains must fail."""
 
+BOUNCE_LIMIT = 24 * 3600.0
+"""How long a bounce counts, in seconds."""
+
+_BAD_RECIPIENT = re.compile(
+    r"[ -]5\.(1\.([0-36]|10) (?!\S+ Sender)|2\.[1-3] |3\.4 )|user unknown|unknown user|no such|"
+    r"mailbox (unavailable|not found)|unroute?able|does not exist", re.IGNORECASE)
+_BAD_CONTENT = re.compile(r"(spam|virus|content|attachment|size).*end of DATA", re.IGNORECASE)
 _UNREACHABLE = re.compile(
     r"connect to |Name service error|unable to look up host|SASL authentication failed|"
     r"refused to talk to me|lost connection with|conversation with \S+ timed out|"
@@ -43,35 +50,59 @@ class _Stall(NamedTuple):
     is_relay: bool
 
 
-def test(machine: Machine, instance: PostfixInstance, remote: Sequence[QueuedMail],
-         result: ProbeResult, test_mailbox: str) -> Outcome:
-    """Judge the queued mail for remote domains. The log is read only if the queue suggests a fault.
+def record(instance: PostfixInstance, traffic: LoggedTraffic, log: LogSummary, test_mailbox: str
+           ) -> None:
+    """Remember the last message that has left, and the later bounces. A line may be read again."""
+    relay = _relay_pattern(instance)
+    own_domains = {*instance.local_domains, test_mailbox.lower().rpartition("@")[2]}
+    bounced = {domain: time for domain, time in log.bounced.items() if time > traffic.reloaded}
+    for delivery in traffic.deliveries:
+        # An access table can name a filter, too.
+        is_filter = _LOOPBACK.search(delivery.relay) \
+            and not (relay and relay.search(delivery.relay))
+        if delivery.program != "smtp" or is_filter or delivery.domain in own_domains:
+            continue
+        if delivery.status == "sent":
+            log.sent = max(log.sent, delivery.time)
+            bounced.clear()
+        elif _refuses_site(delivery):
+            bounced[_parent_domain(delivery.domain)] = delivery.time
+            log.reply = delivery.reply[:300]
+    newest = sorted(bounced, key=lambda domain: -bounced[domain])[:MIN_DOMAINS]
+    log.bounced = {domain: bounced[domain] for domain in newest}
 
-    result: the running probe, which remembers the last delivery.
-    """
-    now, target = machine.clock.wall(), instance.directory
+
+def _refuses_site(delivery: LoggedDelivery) -> bool:
+    """Return True if a server has rejected a message, but not for its recipient or content."""
+    return delivery.status == "bounced" and bool(delivery.sender) \
+        and delivery.reply.startswith("host ") \
+        and not (_BAD_RECIPIENT.search(delivery.reply) or _BAD_CONTENT.search(delivery.reply))
+
+
+def test(instance: PostfixInstance, remote: Sequence[QueuedMail], log: LogSummary,
+         active_since: float, now: float) -> Outcome:
+    """Judge the bounces, and the queued mail for remote domains."""
+    target = instance.name
+    if sum(now - time < BOUNCE_LIMIT for time in log.bounced.values()) >= MIN_DOMAINS:
+        return Outcome(OUTGOING, target, WARNING, f"outgoing mail for {MIN_DOMAINS} or more "
+                       f"domains has bounced, and none has left since ({log.reply})",
+                       "fix the cause that the reply names; then send a message to another "
+                       f"domain, or run '{instance.advice('postfix', 'reload')}'")
     failing = [mail for mail in remote if mail.sender != NULL_SENDER
                and now - mail.arrived >= STALL_LIMIT and _UNREACHABLE.search(mail.reason)]
     failing.sort(key=lambda mail: -mail.arrived)
     # What left before this node became active is in the log of the other node.
     stall = _relay_stall(instance, failing) \
-        or _domains_stall([mail for mail in failing if mail.arrived >= result.since])
-    if stall and stall.first.arrived >= result.last_sent.get(target, 0.0):
-        try:
-            result.last_sent[target] = _last_sent(machine, instance, stall.first.arrived,
-                                                  test_mailbox)
-        except errors.Failed as error:
-            if not stall.is_relay:
-                return Outcome(OUTGOING, target, UNKNOWN,
-                               f"it is unknown whether outgoing mail leaves: {error.reason}")
-    if stall is None or stall.first.arrived < result.last_sent.get(target, 0.0):
+        or _domains_stall([mail for mail in failing if mail.arrived >= active_since])
+    if stall is None or stall.first.arrived < log.sent:
         return Outcome(OUTGOING, target, OK, "outgoing mail is not stuck in the queue")
+    if not stall.is_relay and not log.begin <= now - STALL_LIMIT < log.end:
+        return Outcome(OUTGOING, target, UNKNOWN,
+                       "it is unknown whether outgoing mail leaves: the log is incomplete")
     cause = "the relay host fails" if stall.is_relay else f"{MIN_DOMAINS} or more domains fail"
     return Outcome(OUTGOING, target, WARNING,
                    f"no outgoing mail has left for at least {duration(now - stall.first.arrived)}: "
-                   f"{cause} ({stall.first.reason})",
-                   f"'postqueue -c {target} -p' lists the messages; after fixing the cause: "
-                   f"postqueue -c {target} -f")
+                   f"{cause} ({stall.first.reason})", queue.remedy(instance))
 
 
 def _relay_stall(instance: PostfixInstance, failing: Sequence[QueuedMail]) -> _Stall | None:
@@ -111,18 +142,3 @@ def _relay_pattern(instance: PostfixInstance) -> re.Pattern[str] | None:
             other_port = rf"(?!\[[^]]*\]:(?!{match[2]}\b)\d)" if match[2] else ""
             patterns.append(rf"(?<![\w\[-]){host}(?![\w.-]){other_port}")
     return re.compile("|".join(patterns), re.IGNORECASE) if patterns else None
-
-
-def _last_sent(machine: Machine, instance: PostfixInstance, since: float,
-               test_mailbox: str) -> float:
-    """Return when a message last left, 0 if none has left since a time. Raises errors.Failed."""
-    relay = _relay_pattern(instance)
-    own_domains = {*instance.local_domains, test_mailbox.lower().rpartition("@")[2]}
-    latest = 0.0
-    for delivery in deliveries.read(machine, instance, since):
-        # Postfix also logs "sent" when it passes a message to a content filter.
-        is_filter = _LOOPBACK.search(delivery.relay) \
-            and not (relay and relay.search(delivery.relay))
-        if not is_filter and delivery.domain not in own_domains:
-            latest = max(latest, delivery.time)
-    return latest

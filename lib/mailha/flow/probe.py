@@ -13,22 +13,27 @@ from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.flow import (certificates, dependencies, mailbox, outgoing, outside, ports, queue,
-                         result, smtp, submission)
+                         real_mail, result, smtp, submission)
 from mailha.flow.attempts import Attempts, digest
 from mailha.flow.clients import REFUSED, SMTP_PORT, SUBMISSION_PORTS, ImapClient, reply_of
 from mailha.flow.ports import OpenPort
-from mailha.flow.result import (ADDRESS, CRITICAL, FILTER, KINDS, LOGIN, MESSAGE, OK, OUTGOING,
-                                OUTSIDE, POLICY, QUEUE, RELAY, RESOLVER, SENDING, SMTP, SUBMISSION,
-                                TABLE, UNKNOWN, WARNING, Outcome, ProbeResult)
+from mailha.flow.result import (ADDRESS, CRITICAL, FILTER, INCOMING, KINDS, LOGIN, MESSAGE, OK,
+                                OUTGOING, OUTSIDE, POLICY, QUEUE, RELAY, RESOLVER, SENDING, SMTP,
+                                SUBMISSION, TABLE, UNKNOWN, WARNING, LogSummary, Outcome,
+                                ProbeResult)
 from mailha.node import documents, sockets
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.products.postfix import instances as postfix
-from mailha.products.postfix import listeners, postqueue
+from mailha.products.postfix import listeners, maillog, postqueue
 from mailha.products.postfix.instances import PostfixInstance
+from mailha.products.postfix.postqueue import QueuedMail
+from mailha.products.postfix.traffic import LoggedTraffic
+from mailha.products.programs import TRUSTED_TABLE
 from mailha.services import contents
 from mailha.site import watch_settings
 from mailha.site.docker import engine, health
+from mailha.site.docker import postfix as docker_postfix
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
 
@@ -79,6 +84,7 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
         except ChildFailed as error:
             current = last.successor(machine.clock.wall())
             current.tests.append(_unfinished_outcome(service, error))
+        real_mail.excuse_refusal(current)
         current.count_failures(last)
         documents.write(machine, result.FILE, current)
         return current
@@ -113,6 +119,7 @@ class _Probe:
         self._attempts = Attempts(current, by_hand)
         self._site = _read_site(machine)
         self._ports: list[OpenPort] = []
+        self._queues: dict[str, list[QueuedMail]] = {}
         self._executor = ThreadPoolExecutor(32)
         self._optional: dict[Future[None], Outcome | None] = {}
 
@@ -134,10 +141,12 @@ class _Probe:
         if self._by_hand or certificates.is_due(self._result):
             self._optional[self._executor.submit(self._read_certificates)] = None
         with ThreadPoolExecutor(8) as executor:
-            futures = [executor.submit(self._test_queue, instances)]
+            futures: list[Future[Outcome]] = []
             for instance in instances:
                 futures += map(executor.submit, dependencies.tests(machine, instance))
-            tests += self._test_as_client(instances)
+            instances = [*self._instances_in_containers(), *instances]
+            futures.append(executor.submit(self._test_queue, instances))
+            tests += self._test_as_client(instances, futures[-1])
         tests += [future.result() for future in futures]
         tests += list(self._unfinished_tests(deadline))
         return self._to_json()
@@ -154,7 +163,7 @@ class _Probe:
             _name_containers(self._machine, self._site, tests)
         return json.dumps(asdict(replace(
             current, time=self._machine.clock.wall(), tests=tests,
-            attempts=dict(current.attempts), last_sent=dict(current.last_sent)))).encode()
+            attempts=dict(current.attempts), logs=dict(current.logs)))).encode()
 
     # The optional tests. If one is slow, it is "not probed", and no proof that mail is down.
 
@@ -218,31 +227,60 @@ class _Probe:
         current.certificates = presented
         current.certificates_time = current.time if is_complete else 0.0
 
+    def _test_real_mail(self, instance: PostfixInstance, remote: Sequence[QueuedMail]
+                        ) -> Iterator[Outcome]:
+        machine, now = self._machine, self._machine.clock.wall()
+        log = self._result.logs.setdefault(instance.name, LogSummary())
+        try:
+            # The periods overlap, because the lines of one message belong together.
+            lines = maillog.read(machine, instance, max(min(log.end - 1, now - real_mail.WINDOW),
+                                                        now - real_mail.QUIET_LIMIT))
+        except errors.Failed as error:
+            yield Outcome(INCOMING, instance.name, UNKNOWN, f"the log was not read: {error.reason}")
+        else:
+            if lines:
+                log.extend(lines[0].time, lines[-1].time)
+            traffic = LoggedTraffic(instance, lines, _own_addresses(machine))
+            real_mail.record(traffic, log)
+            outgoing.record(instance, traffic, log, self._settings.test_mailbox)
+            yield real_mail.test_sessions(instance, traffic, now)
+        yield outgoing.test(instance, remote, log, self._result.since, now)
+
     # The tests that must end in time
+
+    def _instances_in_containers(self) -> list[PostfixInstance]:
+        try:
+            if engine.is_mail_server(self._site):
+                return docker_postfix.running(self._machine)
+        except (errors.Failed, OSError) as error:
+            self._result.tests.append(Outcome(OUTGOING, engine.TITLE, UNKNOWN,
+                                              f"the containers were not read: {error}"))
+        return []
 
     def _test_queue(self, instances: Sequence[PostfixInstance]) -> Outcome:
         if not instances:
-            return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: Postfix is not running")
+            return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: found no running Postfix")
         machine, test_mailbox = self._machine, self._settings.test_mailbox
         waiting = []
         for instance in instances:
             try:
-                local, remote = queue.split(machine, instance, postqueue.sample(machine, instance))
-                self._result.queue_length += postqueue.length(machine, instance)
+                self._queues[instance.name], length = postqueue.sample(machine, instance)
             except errors.Failed as error:
-                self._result.tests.append(Outcome(OUTGOING, instance.directory, UNKNOWN,
+                self._result.tests.append(Outcome(OUTGOING, instance.name, UNKNOWN,
                                                   "the queue was not read"))
                 return Outcome(QUEUE, "", UNKNOWN, error.reason)
+            self._result.queue_length += length
+            local, remote = queue.split(machine, instance, self._queues[instance.name])
             waiting += local
-            self._start(OUTGOING, instance.directory, partial(
-                outgoing.test, machine, instance, remote, self._result, test_mailbox))
+            self._start(OUTGOING, instance.name, partial(self._test_real_mail, instance, remote))
             self._start(SENDING, test_mailbox,
                         partial(submission.find_deferred, machine, instance, local, test_mailbox))
         now = machine.clock.wall()
         self._result.queue_age = max([0.0, *(now - mail.arrived for mail in waiting)])
         return queue.evaluate(instances[0], waiting, now)
 
-    def _test_as_client(self, instances: Sequence[PostfixInstance]) -> list[Outcome]:
+    def _test_as_client(self, instances: Sequence[PostfixInstance], queue_test: Future[Outcome]
+                        ) -> list[Outcome]:
         """Test what a client of the site would see: SMTP, a login and a message."""
         address, recipient = self._service.address, self._settings.test_mailbox
         if not address:
@@ -253,7 +291,12 @@ class _Probe:
             self._start_submission_test(may_log_in=client is not None)
             if client:
                 stack.callback(client.close)
-            session = stack.enter_context(contextlib.closing(smtp.SmtpSession(address)))
+            # A container does not trust this node.
+            name = next((instance.settings.get("myhostname", "") for instance in instances
+                         if instance.container), "")
+            session = stack.enter_context(contextlib.closing(smtp.SmtpSession(address, name)))
+            if self._is_refused(_OWN_IDENTITY) or self._is_refused(recipient):
+                session.policy_reply = self._result.policy_reply        # it is not provoked again
             smtp_outcome = self._offer(session, instances)
             message = Outcome(MESSAGE, recipient, UNKNOWN, "no test message was sent" if recipient
                               else "there is no test mailbox")
@@ -262,16 +305,20 @@ class _Probe:
             elif recipient and self._is_refused(recipient):
                 message = Outcome(MESSAGE, recipient, WARNING, f"{address} refuses mail for the "
                                   f"test mailbox {recipient}", self._account_remedy("test-mailbox"))
+                if session.policy_reply:
+                    message.text += f" ({session.policy_reply})"
             try:
                 if client and session.takes_message and session.recipient == recipient:
                     trip = mailbox.RoundTrip(self._machine, instances, client, recipient)
-                    message = trip.run(session)
+                    wait([queue_test], postfix.TIMEOUT)
+                    message = trip.run(session, self._queues)
                     self._result.is_message_overdue = trip.is_overdue
                 elif client:
                     mailbox.delete_test_messages(client)
             except REFUSED as error:
                 login = Outcome(LOGIN, login.target, CRITICAL, "the test mailbox cannot be "
                                 f"read ({reply_of(error)})", smtp.SEE_LOG_REMEDY)
+        self._result.policy_reply = session.policy_reply
         return [smtp_outcome, login, message]
 
     def _log_in(self) -> tuple[Outcome, ImapClient | None]:
@@ -301,7 +348,7 @@ class _Probe:
             return Outcome(SMTP, endpoint, UNKNOWN,
                            f"{endpoint} only accepts connections through a proxy, or with a "
                            "client certificate")
-        domains = instances[0].local_domains if instances else []
+        domains = instances[0].local_domains if instances and not instances[0].container else []
         # Prefer a full address. Every server must accept a bare "postmaster", but Postfix skips
         # all lookups for it, so it tests the least.
         candidates = [self._settings.test_mailbox]
@@ -362,6 +409,14 @@ def _read_site(machine: Machine) -> contents.Contents:
         return contents.Contents()
 
 
+def _own_addresses(machine: Machine) -> set[str]:
+    """Return the addresses from which probes, filters and the cron jobs of both nodes connect."""
+    addresses = {"127.0.0.1", "::1", *machine.sockets.local_addresses()}
+    with contextlib.suppress(OSError, errors.Failed):
+        addresses.update(machine.files.read(TRUSTED_TABLE).decode(errors="replace").split())
+    return addresses
+
+
 def _name_containers(machine: Machine, site: contents.Contents, tests: Sequence[Outcome]) -> None:
     """Add the dead and hung containers to each critical outcome."""
     failed = [test for test in tests if test.state == CRITICAL]
@@ -370,12 +425,15 @@ def _name_containers(machine: Machine, site: contents.Contents, tests: Sequence[
     faults = health.find_faults(machine, site)
     for test in failed:
         test.text = "; ".join(dict.fromkeys([test.text, *(fault.describe() for fault in faults)]))
-        test.remedy = faults[0].remedy if faults else "see 'docker ps --all' and 'docker logs NAME'"
+        if faults:
+            test.remedy = faults[0].remedy
+        elif test.kind != QUEUE:
+            test.remedy = "see 'docker ps --all' and 'docker logs NAME'"
 
 
 def _improve_remedies(units: Sequence[contents.SiteUnit], tests: Sequence[Outcome]) -> None:
     """Improve the remedies: name the unit of a dead service, and the likely cause of a refusal."""
-    causes = [test for test in tests if test.has_failed and test.kind in (FILTER, POLICY, TABLE)]
+    causes = [test for test in tests if test.remedy and test.kind in (FILTER, POLICY, TABLE)]
     for cause in causes:
         kind, _, _ = cause.target.removeprefix("proxy:").partition(":")
         port = _DATABASE_PORTS.get(kind) or cause.target.rpartition(":")[2]
@@ -384,11 +442,15 @@ def _improve_remedies(units: Sequence[contents.SiteUnit], tests: Sequence[Outcom
             cause.remedy = f"check that its database is running: systemctl status {unit}"
         elif unit:
             cause.remedy = f"systemctl restart {unit}; if it stays down: journalctl -u {unit}"
-    remedy = next((cause.remedy for cause in causes if cause.state == CRITICAL), "")
-    for test in tests:
-        if remedy and test.state == CRITICAL and test.kind in (SMTP, MESSAGE, OUTSIDE, SENDING,
-                                                               RELAY):
-            test.remedy = remedy
+    # A service that does not react is only a suspect. Mail bypasses one that has a warning.
+    causes = sorted((cause for cause in causes if cause.state != WARNING),
+                    key=lambda cause: cause.state != CRITICAL)
+    for test in tests if causes else ():
+        if test.state == CRITICAL and test.kind in (SMTP, MESSAGE, SUBMISSION, SENDING, RELAY) \
+                or test.has_failed and test.kind in (OUTSIDE, INCOMING):
+            test.remedy = causes[0].remedy
+            if "timed out" in test.text or causes[0].state == UNKNOWN:
+                test.text += f"; {causes[0].text}"
 
 
 def _listening_unit(units: Sequence[contents.SiteUnit], suffix: str) -> str:

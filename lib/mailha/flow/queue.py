@@ -51,4 +51,10 @@ def evaluate(instance: PostfixInstance, waiting: Sequence[QueuedMail], now: floa
     return Outcome(QUEUE, "", CRITICAL,
                    f"mail for {len(mailboxes)} mailboxes has been waiting for up to "
                    f"{duration(now - stuck[0].arrived)} ({reason})",
-                   "'postqueue -p' lists the messages; after fixing the cause: postqueue -f")
+                   remedy(instance))
+
+
+def remedy(instance: PostfixInstance) -> str:
+    """Return the remedy for mail that is stuck."""
+    return f"'{instance.advice('postqueue', '-p')}' lists the messages; after fixing the cause: " \
+        + instance.advice("postqueue", "-f")

@@ -25,9 +25,9 @@ UNKNOWN: mail flow could not be probed.
 SMTP, QUEUE, LOGIN, MESSAGE = "smtp", "queue", "login", "message"
 FILTER, POLICY, DELIVERY, TABLE = dependencies.KINDS
 OUTSIDE, RESOLVER, ADDRESS, OUTGOING = "outside", "resolver", "address", "outgoing"
-SUBMISSION, SENDING, RELAY = "submission", "sending", "relay"
+SUBMISSION, SENDING, RELAY, INCOMING = "submission", "sending", "relay", "incoming"
 KINDS = (SMTP, LOGIN, MESSAGE, FILTER, POLICY, DELIVERY, TABLE, QUEUE, RESOLVER, OUTSIDE,
-         SUBMISSION, SENDING, RELAY, OUTGOING, ADDRESS)
+         SUBMISSION, SENDING, RELAY, INCOMING, OUTGOING, ADDRESS)
 
 _EFFECTS = {SMTP: "mail is refused", POLICY: "mail is refused", QUEUE: "mail is stuck",
             DELIVERY: "mail is stuck", LOGIN: "users cannot read mail",
@@ -36,6 +36,8 @@ _EFFECTS = {SMTP: "mail is refused", POLICY: "mail is refused", QUEUE: "mail is 
 
 _NOT_PROBED = {OUTSIDE: "mail from outside", RESOLVER: "DNS", SUBMISSION: "submission",
                SENDING: "submission", RELAY: "sending to other domains", OUTGOING: "outgoing mail"}
+
+EXEMPT_REMEDY = "exempt the nodes' addresses and the floating address in that policy or filter"
 
 WARN_BEFORE_EXPIRY = 14 * 24 * 3600.0
 """How long before a certificate's expiry to warn, in seconds. Certbot renews 30 days before expiry,
@@ -113,6 +115,29 @@ class PresentedCertificate:
 
 
 @dataclass
+class LogSummary:
+    """What the probes remember of the log of one Postfix instance.
+
+    begin, end: the period that they have read without a gap.
+    delivered, sent: when a message from outside last reached a mailbox, and when one last left.
+    bounced: when mail for a few domains has bounced since then. reply: the last reason.
+    """
+
+    begin: float = 0.0
+    end: float = 0.0
+    delivered: float = 0.0
+    sent: float = 0.0
+    bounced: dict[str, float] = field(default_factory=dict)
+    reply: str = ""
+
+    def extend(self, begin: float, end: float) -> None:
+        """Add a period that was read. Mail may have left during a gap before it."""
+        if not begin <= self.end <= end:
+            self.begin, self.bounced = begin, {}
+        self.end = end
+
+
+@dataclass
 class ProbeResult:
     """The result of a probe of the whole mail path.
 
@@ -125,7 +150,10 @@ class ProbeResult:
     since: the time from which this node has probed without a gap.
     attempts: see mailha.flow.attempts.
     certificates_time: when the certificates were read.
-    last_sent: the last known time at which outgoing mail left each Postfix instance.
+    logs: by the name of the Postfix instance.
+    policy_reply: the reply with which a policy or filter of the site refuses the probe, or "".
+    last_admitted: when a probe last met no such refusal.
+    is_excused: other people's mail is delivered in spite of that refusal.
     queue_length: the number of queued messages, as far as they were counted.
     """
 
@@ -138,14 +166,17 @@ class ProbeResult:
     attempts: dict[str, LastAttempt] = field(default_factory=dict)
     certificates: list[PresentedCertificate] = field(default_factory=list)
     certificates_time: float = 0.0
-    last_sent: dict[str, float] = field(default_factory=dict)
+    logs: dict[str, LogSummary] = field(default_factory=dict)
+    policy_reply: str = ""
+    last_admitted: float = 0.0
+    is_excused: bool = False
     queue_length: int = 0
 
     def successor(self, now: float) -> ProbeResult:
         """Return an empty result for the next probe, with all that it must remember."""
         has_gap = not self.since or abs(now - self.time) > MAX_AGE
         return replace(self, time=now, tests=[], queue_age=None, is_message_overdue=False,
-                       queue_length=0, since=now if has_gap else self.since)
+                       queue_length=0, is_excused=False, since=now if has_gap else self.since)
 
     def count_failures(self, last: ProbeResult) -> None:
         """Carry the failure counts over from the previous probe."""
@@ -173,6 +204,8 @@ class ProbeResult:
         passed = {test.kind for test in self.tests if test.state == OK}
         if MESSAGE in passed:
             text = "a test message is accepted and delivered, and its recipient can log in"
+        elif self.is_excused:
+            text = "the site refuses the probe, but its log shows that other mail is delivered"
         elif SMTP in passed:
             text = "mail is accepted"
         else:

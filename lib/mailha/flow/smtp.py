@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 import ssl
 
+from mailha.common import errors
 from mailha.flow.clients import SMTP_PORT, SmtpClient, SmtpRefused, own_name, reply_of
 from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, OK, SMTP, UNKNOWN, WARNING, Outcome
@@ -15,10 +16,15 @@ TIMEOUT = 20.0
 
 SEE_LOG_REMEDY = "'journalctl -e' or the mail log shows the cause"
 
-_GREYLISTED = "451 4.7.1 Try again later"
-"""Rspamd's greylisting reply, which is no outage. Postfix uses the same codes for an unreachable
-milter, but with the text "Service unavailable".
-"""
+_GREYLISTED = re.compile(
+    r"451 4\.7\.1 Try again later$|4.*(?i:gr[ae]y-?list)|"
+    r"45[01] 4\.[27]\.[01] \S+ Recipient address rejected|451 4\.7\.\d+ \S+ [\w -]+ rejected: "
+)
+"""Matches Rspamd's greylisting, and a deferral by a policy service in any words."""
+
+_POLICY = re.compile(r"[45]\d\d [45]\.7\.\d+ ")
+_NO_POLICY = re.compile(r"^4.*(Service unavailable -|Server .*error)|Relay access denied")
+"""Postfix uses the codes of a policy for a dead milter, and for a domain that it does not know."""
 
 _RATE_LIMIT = re.compile(r"(\b|rate)limit(s|ed)?\b|too many|too much|throttl", re.IGNORECASE)
 
@@ -31,7 +37,12 @@ _PROBE_REJECTED = re.compile(
 
 def is_greylisting(reply: str) -> bool:
     """Return True if a reply asks an unknown sender to try again."""
-    return reply == _GREYLISTED or re.match(r"4.*gr[ae]y-?list", reply, re.IGNORECASE) is not None
+    return _GREYLISTED.match(reply) is not None
+
+
+def is_policy(reply: str) -> bool:
+    """Return True if a refusal is a decision about one client or message."""
+    return is_greylisting(reply) or bool(_POLICY.match(reply) and not _NO_POLICY.search(reply))
 
 
 def is_limit(reply: str) -> bool:
@@ -43,17 +54,24 @@ def is_outage(reply: str) -> bool:
     """Return True if a reply means that the server accepts no mail from any client."""
     return (
         re.match(r"421|451|452 (4\.3\.1|\D)", reply) is not None
-        and reply != _GREYLISTED
+        and not is_greylisting(reply)
         and not NO_OUTAGE.search(reply)
     )
 
 
 class SmtpSession:
-    """An SMTP session. It uses the null sender, which gets no bounces or vacation replies."""
+    """An SMTP session. It uses the null sender, which gets no bounces or vacation replies.
 
-    def __init__(self, address: str) -> None:
+    server_name: if set, connect from the floating address with this name. The two have the DNS
+        records that a spam filter demands of a client that it does not trust.
+    policy_reply: the last refusal by a policy, or "".
+    """
+
+    def __init__(self, address: str, server_name: str = "") -> None:
         self._address = address
-        self._client = SmtpClient(own_name(address), TIMEOUT)
+        self._client = SmtpClient(server_name or own_name(address), TIMEOUT)
+        self._source = address if server_name else ""
+        self.policy_reply = ""
         self._tls_refusal = ""
         self.recipient = ""
         self.takes_message = False
@@ -90,6 +108,7 @@ class SmtpSession:
                 f"{endpoint} does not answer ({reply_of(error)})",
                 SEE_LOG_REMEDY,
             )
+        self._note(reply)
         self.takes_message = command == "RCPT" and reply.startswith("2")
         self.is_recipient_unknown = (
             command == "RCPT" and reply.startswith("5") and not NO_OUTAGE.search(reply)
@@ -120,16 +139,22 @@ class SmtpSession:
 
     def send(self, message: str) -> str:
         """Send the message after an accepted RCPT, and return the reply. Raises OSError."""
-        return self._client.send_text(message)
+        reply = self._client.send_text(message)
+        self._note(reply)
+        return reply
 
     def close(self) -> None:
         """End the session."""
         self._client.close()
 
+    def _note(self, reply: str) -> None:
+        if is_policy(reply):
+            self.policy_reply = errors.one_line(reply)
+
     def _begin(self) -> tuple[str, str]:
         """Send the commands up to MAIL. Return a refused command and its reply, or ("", "")."""
         client = self._client
-        reply = client.connect(self._address, SMTP_PORT)
+        reply = client.connect(self._address, SMTP_PORT, self._source)
         if not reply.startswith("2"):
             return "connection", reply
         reply = client.ehlo()

@@ -13,7 +13,8 @@ settings      local domains, mailboxes and source addresses
 dependencies  filters, policy services, LMTP servers and lookup tables
 postqueue     the queued messages
 flush         flushes the queue after a start, when the filters listen
-deliveries    the messages that have left, from the log
+maillog       reads the end of the log
+traffic       the sessions and deliveries in that log
 smtpd         the service behind a port, and a private copy of it that trusts no client
 block_lists   DNS block lists that reject every sender
 sync_hooks    rebuilds tables and reloads Postfix after config-sync has changed their files

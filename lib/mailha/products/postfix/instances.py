@@ -22,6 +22,19 @@ class MasterCfRow(NamedTuple):
     program: str
 
 
+class PostfixContainer(NamedTuple):
+    """The container of an instance. docker: the command. pid: that of Postfix's master."""
+
+    docker: tuple[str, ...]
+    name: str
+    pid: int
+
+    @property
+    def prefix(self) -> list[str]:
+        """The words that run a command in the container."""
+        return [*self.docker, "exec", "--interactive", "--user=0", self.name]
+
+
 class PostfixInstance(NamedTuple):
     """A running instance of Postfix.
 
@@ -36,10 +49,28 @@ class PostfixInstance(NamedTuple):
     explicit: frozenset[str]
     overrides: Mapping[str, Mapping[str, str]]
     services: Mapping[str, MasterCfRow]
+    container: PostfixContainer | None = None
+
+    @property
+    def name(self) -> str:
+        """The directory, after the name of the container if there is one."""
+        return f"{self.container.name}:{self.directory}" if self.container else self.directory
+
+    @property
+    def prefix(self) -> list[str]:
+        """The words that run a command where this instance runs."""
+        return self.container.prefix if self.container else []
+
+    def advice(self, program: str, argument: str) -> str:
+        """Return a Postfix command as the administrator types it."""
+        prefix = f"docker exec {self.container.name} " if self.container else ""
+        option = "" if self.directory == "/etc/postfix" else f" -c {self.directory}"
+        return f"{prefix}{program}{option} {argument}"
 
     def command(self, program: str, *arguments: str) -> list[str]:
         """Return the command line that runs a Postfix program for this instance."""
-        return [f"{self.settings['command_directory']}/{program}", "-c", self.directory, *arguments]
+        return [*self.prefix, f"{self.settings['command_directory']}/{program}", "-c",
+                self.directory, *arguments]
 
     def value(self, service: str, parameter: str) -> str:
         """Return the value that a parameter has for one service."""
@@ -61,10 +92,10 @@ def starts_at_boot(machine: Machine) -> bool:
 def running(machine: Machine) -> list[PostfixInstance]:
     """Return the instances running on this node, the primary one first. Raises errors.Failed."""
     try:
-        primary = _read(machine, "/etc/postfix")
+        primary = read(machine, "/etc/postfix")
     except ChildMissing:
         return []
-    others = [_read(machine, directory)
+    others = [read(machine, directory)
               for directory in words(primary.settings.get("multi_instance_directories", ""))]
     # "master -t" fails if a master process is running. Unlike "postfix status", it logs nothing.
     return [instance for instance in (primary, *others) if machine.children.run(
@@ -72,11 +103,16 @@ def running(machine: Machine) -> list[PostfixInstance]:
         timeout=TIMEOUT, accept=(0, 1)).code]
 
 
-def _read(machine: Machine, directory: str) -> PostfixInstance:
+def read(machine: Machine, directory: str, container: PostfixContainer | None = None
+         ) -> PostfixInstance:
+    """Return the instance with a configuration directory. Raises errors.Failed."""
     def postconf(option: str) -> str:
-        return os.fsdecode(machine.children.run(["postconf", "-c", directory, option],
-                                                timeout=TIMEOUT).stdout)
+        command = [*(container.prefix if container else ()), "postconf", "-c", directory, option]
+        return os.fsdecode(machine.children.run(command, timeout=TIMEOUT).stdout)
 
+    if container:       # each command is slow there, and only its queue and log are read
+        return parse(directory, postconf("-x"), "", postconf("-xP"), "")._replace(
+            container=container)
     return parse(directory, postconf("-x"), postconf("-n"), postconf("-xP"), postconf("-M"))
 
 

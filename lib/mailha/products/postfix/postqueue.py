@@ -3,17 +3,14 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 import os
 import re
 from typing import NamedTuple, Sequence
 
 from mailha.common import errors
-from mailha.node.commands import ENVIRONMENT
 from mailha.node.machine import Machine
 from mailha.products.postfix import queue_files
-from mailha.products.postfix.dependencies import look_up
 from mailha.products.postfix.instances import TIMEOUT, PostfixInstance, words
 
 MAX_DOMAINS = 30
@@ -53,31 +50,24 @@ def read(machine: Machine, instance: PostfixInstance) -> list[QueuedMail]:
     return _parse(listing.stdout.splitlines())
 
 
-def sample(machine: Machine, instance: PostfixInstance) -> list[QueuedMail]:
-    """Like read(), but of a long queue only the first queue_files.LONG messages."""
-    if length(machine, instance, queue_files.LONG + 1) <= queue_files.LONG:
-        return read(machine, instance)
-    child = machine.children.connect(instance.command("postqueue", "-j"), environment=ENVIRONMENT)
+def sample(machine: Machine, instance: PostfixInstance) -> tuple[list[QueuedMail], int]:
+    """Return the first queue_files.LONG messages, and the queue's length. Raises errors.Failed."""
+    directory = f"/proc/{instance.container.pid}/cwd" if instance.container \
+        else instance.settings["queue_directory"]
     try:
-        child.connection.settimeout(TIMEOUT)
-        with child.connection.makefile("rb") as listing:
-            lines = list(itertools.islice(listing, queue_files.LONG))
-    except OSError as error:
-        raise errors.Failed(f"cannot read the output of 'postqueue -j': {error}") from None
-    finally:
-        complaint = child.finish()      # showq stops reading the queue, too
-    if complaint and not lines:
-        raise errors.Failed(f"'postqueue -j' has failed: {errors.one_line(complaint)}")
-    return _parse(lines)
-
-
-def length(machine: Machine, instance: PostfixInstance, limit: int = MAX_LENGTH) -> int:
-    """Return the number of queued messages, but at most `limit`. Raises errors.Failed."""
-    directory = instance.settings["queue_directory"]
-    try:
-        return queue_files.count(machine.root + directory, limit)
+        length = queue_files.count(machine.root + directory, MAX_LENGTH)
     except OSError as error:
         raise errors.Failed(f"cannot read {directory}: {error.strerror}") from None
+    if not length:
+        return [], 0
+    # The pipe must be next to postqueue: a command in a container outlives `docker exec`.
+    command = instance.command("postqueue", "-j")[len(instance.prefix):]
+    listing = machine.children.run(
+        [*instance.prefix, "sh", "-c", f'"$@" | head -n {queue_files.LONG}', "sh", *command],
+        timeout=TIMEOUT)
+    if b"fatal:" in listing.stderr and not listing.stdout:
+        raise errors.Failed(f"'postqueue -j' has failed: {os.fsdecode(listing.stderr)}")
+    return _parse(listing.stdout.splitlines()), length
 
 
 def _parse(lines: Sequence[bytes]) -> list[QueuedMail]:
@@ -101,22 +91,26 @@ def local(machine: Machine, instance: PostfixInstance,
     for mail in candidates:
         counts[mail.domain] = counts.get(mail.domain, 0) + 1
     frequent = sorted(counts, key=lambda domain: -counts[domain])[:MAX_DOMAINS]
-    domains = {domain for domain in counts if any(
-        _matches(machine, instance, element, domain) for element in elements
-        if ":" not in element or domain in frequent)}
+    domains: set[str] = set()
+    for element in elements if candidates else ():
+        domains.update(_domains(machine, instance, element, frequent))
     return [mail for mail in candidates if mail.domain in domains]
 
 
-def _matches(machine: Machine, instance: PostfixInstance, element: str, domain: str) -> bool:
-    """Return True if a domain matches a list element, which is a name, a file or a table."""
+def _domains(machine: Machine, instance: PostfixInstance, element: str, keys: Sequence[str]
+             ) -> list[str]:
+    """Return the domains of a list element: a name, a file, or a table that is asked for keys."""
+    is_file = element.startswith("/")
+    if not is_file and ":" not in element:
+        return [element.lower()]
+    command = [*instance.prefix, "cat", element] if is_file \
+        else instance.command("postmap", "-q", "-", element)
     try:
-        if element.startswith("/"):
-            return domain in os.fsdecode(machine.files.read(element)).lower().split()
-        if ":" in element:
-            return look_up(machine, instance, element, domain)
-    except (OSError, errors.Failed):
-        return False        # the probe's test of that table reports the error
-    return element.lower() == domain
+        text = os.fsdecode(machine.children.run(
+            command, stdin=os.fsencode("\n".join([*keys, ""])), timeout=TIMEOUT).stdout).lower()
+    except errors.Failed:
+        return []       # no key was found, or the probe's test of that table reports the error
+    return text.split() if is_file else [line.partition("\t")[0] for line in text.splitlines()]
 
 
 def retry(machine: Machine, instance: PostfixInstance, mail: QueuedMail) -> None:

@@ -21,6 +21,7 @@ TITLE = "Docker"
 UNIT, RUNTIME_UNIT = "docker.service", "containerd.service"
 OWN_UNITS = (UNIT, "docker.socket", RUNTIME_UNIT)
 SOCKET, PID_FILE = "/run/docker.sock", "/run/docker.pid"
+COMMAND = ("docker", f"--host=unix://{SOCKET}")
 
 MAIL_PORTS = frozenset((25, 110, 143, 465, 587, 993, 995))
 
@@ -192,3 +193,10 @@ def processes(machine: Machine) -> Iterator[tuple[str, Process]]:
         process = machine.processes.read(int(name)) if match else None
         if match and process and process.alive:
             yield match[1], process
+
+
+def postfix_masters(machine: Machine) -> Iterator[tuple[str, int]]:
+    """Yield the container's id and the pid of each Postfix. Cyrus has a master, too."""
+    for identifier, process in processes(machine):
+        if process.command == "master" and machine.files.exists(f"/proc/{process.pid}/cwd/active"):
+            yield identifier, process.pid

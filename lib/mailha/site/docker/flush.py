@@ -96,19 +96,18 @@ def _flush_all(machine: Machine, log: Callable[[str], None]) -> bool:
     """Flush the queue of each Postfix, in a container or on the node. Return True on success."""
     flush_request.send(machine, log)
     is_flushed = True
-    for identifier, process in engine.processes(machine):
-        if process.command == "master" and machine.files.exists(f"/proc/{process.pid}/cwd/active"):
-            try:
-                # A flush would also send the mail that the administrator keeps back.
-                if not _execute(machine, identifier, "postconf", "-h", "defer_transports"):
-                    _execute(machine, identifier, "postqueue", "-f")
-                    log(f"flushed the queue of the container {identifier[:12]}")
-            except errors.Failed as error:
-                log(f"cannot flush the queue of a container: {error.reason}")
-                is_flushed = False
+    for identifier, _ in engine.postfix_masters(machine):
+        try:
+            # A flush would also send the mail that the administrator keeps back.
+            if not _execute(machine, identifier, "postconf", "-h", "defer_transports"):
+                _execute(machine, identifier, "postqueue", "-f")
+                log(f"flushed the queue of the container {identifier[:12]}")
+        except errors.Failed as error:
+            log(f"cannot flush the queue of a container: {error.reason}")
+            is_flushed = False
     return is_flushed
 
 
 def _execute(machine: Machine, identifier: str, *command: str) -> bytes:
-    docker = ["docker", f"--host=unix://{engine.SOCKET}", "exec", "--user=0", identifier]
+    docker = [*engine.COMMAND, "exec", "--user=0", identifier]
     return machine.children.run([*docker, *command], timeout=engine.TIMEOUT).stdout.strip()
