@@ -202,6 +202,16 @@ def test_clean_shutdown_is_reported_after_15_minutes(pair):
     assert pair.minutes(3) == [ALL_CLEAR]
 
 
+def test_mail_that_waits_on_the_standby_is_a_note_and_then_a_warning(pair):
+    waiting = {"unit": "mailha-postfix", "age": 120, "reason": "451 4.7.1 later"}
+    pair.bob_has = {"waiting": waiting}
+    assert not pair.minutes(12) and "[standby-mail]" in call(pair.machine, "check").out
+    waiting["age"] = 1000
+    [subject] = pair.minutes(12)
+    assert "waiting on bob" in subject and "451" in subject
+    assert "bob can take over" in pair.status().out
+
+
 def test_a_forgotten_standby_mode_is_reported(pair):
     pair.show(bob='online="true" standby="true"')
     assert pair.minutes(17) == ["bob is in standby: no failover is possible"]

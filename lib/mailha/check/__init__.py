@@ -14,6 +14,7 @@ next_start      whether the running services could start again
 config_sync     the present problems of config-sync
 certificates, logins, block_lists, mailboxes, settings      the mail server and the MTA
 flow, watch_settings                the last mail flow probe; the settings of mailha-watch.timer
+local_mail      mail that waits on the standby
 faults          the effect of the next fault, simulated by mailha.prove
 
 A rule reports only what is certain, because administrators ignore a tool that raises false alarms.

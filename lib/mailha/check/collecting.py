@@ -10,8 +10,8 @@ from fnmatch import fnmatch
 from itertools import chain
 from typing import Callable, Iterable
 
-from mailha.check import (certificates, companions, config_sync, logins, mailboxes, next_start,
-                          ports, sbd, settings, site, watch_settings)
+from mailha.check import (certificates, companions, config_sync, local_mail, logins, mailboxes,
+                          next_start, ports, sbd, settings, site, watch_settings)
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, Passwords, UnitFacts,
                                local_disks)
@@ -54,6 +54,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     facts = Facts(name, machine.clock.wall()) if cib is None \
         else collect_quickly(machine, cib, name)
     facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
+    facts.waiting = local_mail.collect(machine)
     products = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
     parts: list[Callable[[], None]] = [
         lambda: _add_versions(machine, products, facts),

@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from mailha.check.companions import CompanionFacts
+from mailha.check.local_mail import WaitingMail
 from mailha.check.logins import Logins
 from mailha.check.needs.facts import NeedsFacts
 from mailha.check.next_start import StartProblem
@@ -96,6 +97,7 @@ class Facts:
     addresses: all addresses of the node.
     sources: the fixed addresses from which it reaches the Internet.
     neighbours: the services outside the cluster (see mailha.check.companions), None if unknown.
+    waiting: see mailha.check.local_mail.
     one_node: the companion services that are meant to run on one node only.
     dangers: see mailha.check.settings.
     certificates, block_lists, logins, mailboxes, ports, site, watch: see the modules of that name.
@@ -130,6 +132,7 @@ class Facts:
     certificates: dict[str, float] = field(default_factory=dict)
     block_lists: list[str] = field(default_factory=list)
     neighbours: dict[str, CompanionFacts] | None = None
+    waiting: WaitingMail | None = None
     one_node: list[str] = field(default_factory=list)
     dangers: list[list[str]] = field(default_factory=list)
     mailboxes: dict[str, MailboxState] = field(default_factory=dict)
@@ -184,6 +187,7 @@ def parse(document: str) -> Facts:
             neighbours=None if services is None else {
                 name: CompanionFacts(**_known_fields(CompanionFacts, values))
                 for name, values in services.items()},
+            waiting=documents.load(WaitingMail, data["waiting"]) if data.get("waiting") else None,
             one_node=list(data.get("one_node", [])),
             dangers=[[setting, why, remedy] for setting, why, remedy in data.get("dangers", [])],
             mailboxes={name: MailboxState(**_known_fields(MailboxState, values))

@@ -6,8 +6,8 @@ from __future__ import annotations
 import shlex
 from typing import Callable, Iterable, Iterator, Mapping
 
-from mailha.check import (block_lists, certificates, companions, flow, logins, next_start, postfix,
-                          settings, site, space, watch_settings)
+from mailha.check import (block_lists, certificates, companions, flow, local_mail, logins,
+                          next_start, postfix, settings, site, space, watch_settings)
 from mailha.check.cluster import Situation
 from mailha.check.needs import facts as needs
 from mailha.check.node import UNKNOWN, Facts
@@ -49,6 +49,9 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
     yield from companions.find_problems(
         by_node, one_node, active_nodes(situation),
         companions.BY_SETUP if _is_set_up(situation) else companions.BY_HAND)
+    for node, facts in situation.facts.items():
+        if facts.waiting:
+            yield local_mail.finding(node, facts.waiting)
     for node, answer_time in answer_times.items():
         difference = abs(situation.facts[node].time - answer_time)
         if difference > MAX_CLOCK_DIFFERENCE:

@@ -190,6 +190,7 @@ WATCH_SETTINGS = Kind("watch-settings", OWN, effects.NO_EFFECT)
 WATCH_DIFFERS = Kind("watch-differs", OWN, effects.NO_EFFECT)
 BACKUP_FAILED = Kind("backup-failed", OWN, effects.NO_EFFECT)
 BACKUP_OLD = Kind("backup-old", OWN, effects.NO_EFFECT)
+STANDBY_MAIL = Kind("standby-mail", OWN, effects.NO_EFFECT)
 ALERT_FAILED = Kind("alert-failed", OWN, effects.NO_EFFECT)
 
 KINDS = [value for value in list(globals().values()) if isinstance(value, Kind)]
