@@ -58,6 +58,7 @@ sys.exit(child.exitstatus or 0)
 
 ANSWERS = [["other machine", "bob"], ["fencing method", "bmc"], ["user of the BMCs", BMC_OPERATOR],
            ["password", BMC_PASSWORD], ["disk for the mail", "/dev/san-mail"],
+           ["relays the alerts", "none"], ["Do that now", "no"],
            ["address for the mail clients", ADDRESS], [r"\[y/n\]$", "y"]]
 
 MAKE_MAILBOX = """\

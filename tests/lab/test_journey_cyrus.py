@@ -65,6 +65,7 @@ def test_setup_creates_a_working_pair(lab, runs):
     assert result.returncode == 0 and "Cyrus is running in the cluster, on alice" in output
     assert output.count(f"a test message for {USER}@town.example is stored in the mailbox") == 2
     assert "'saslpasswd2 -u alice -c USER'" in output
+    assert "from the programs on bob" in output or "cron on bob does not reach root@" in output
     assert has_old_mail(lab)
     client = log_in(lab, USER, PASSWORD)
     client.select("INBOX")
@@ -73,9 +74,9 @@ def test_setup_creates_a_working_pair(lab, runs):
     assert check_result.returncode == 0, check_result.stdout
 
 
-def test_setup_asks_at_most_twelve_questions_and_none_after_the_restart(runs):
+def test_setup_asks_at_most_fourteen_questions_and_none_after_the_restart(runs):
     asked = ["the other machine, in let_in()", *prompts(runs[0])]
-    assert len(set(asked)) == len(asked) <= 12, asked
+    assert len(set(asked)) == len(asked) <= 14, asked
     assert "/dev/san-mail" in asked[-1] and not prompts(runs[1])
 
 
@@ -88,6 +89,8 @@ def test_drill_loses_no_message(lab, traffic):
     message_arrives(lab, "first")
     assert " s  alice fenced\n" in drill(lab, USER, PASSWORD)
     assert has_old_mail(lab)
+    seen_by_alice = lab.execute("alice", ["mailha", "status", "--here"], timeout=60, check=False)
+    assert re.search(r"Last failover +\d.*Last drill +\d", seen_by_alice.stdout, re.S)
 
 
 def test_failover_sends_alerts(remote_server):

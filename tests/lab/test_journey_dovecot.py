@@ -88,7 +88,7 @@ def mebibytes(lab, node):
     return int(sh(lab, node, f"df -m --output=size {MOUNT_POINT}").split()[-1])
 
 
-def test_site_with_ipv6_and_a_firewall_is_asked_at_most_twelve_questions(lab):
+def test_site_with_ipv6_and_a_firewall_is_asked_at_most_fourteen_questions(lab):
     """The plan is the last question: see test_journey_cyrus, which also agrees to it."""
     forget = "rm /var/lib/mailha/setup/answers"
     for number, name in enumerate(lab.plan.nodes, 1):
@@ -103,7 +103,7 @@ def test_site_with_ipv6_and_a_firewall_is_asked_at_most_twelve_questions(lab):
     for name in lab.plan.nodes:
         sh(lab, name, "ip address flush to 2001:db8:12::/64; rm -f /etc/mailha/bmc-password")
     asked = [*prompts(result), "the name of a disk that is too large to be read, or not empty"]
-    assert len(set(asked)) == len(asked) <= 12, asked
+    assert len(set(asked)) == len(asked) <= 14, asked
     for subject in ("the other machine", "IPv6", "ports closed", "password", "this plan"):
         assert subject in " ".join(asked)
     assert result.returncode == 1 and not succeeds(lab, "bob", "id vmail")

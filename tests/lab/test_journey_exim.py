@@ -53,6 +53,7 @@ def test_setup_reports_limits_of_generic_protection(lab):
     result = set_up_unattended(lab)
     assert result.returncode == 0 and "mailha has no agent for Courier" in words(result)
     assert words(result).count("is stored in the mailbox") == 2
+    assert "the standby's mail was not tested" not in words(result)
     assert subjects(lab, "anna") == ["old"]
     assert check(lab, "alice").returncode == 0
     assert "dirsync" in sh(lab, "alice", "findmnt -no OPTIONS /var/lib/mailha-disk")

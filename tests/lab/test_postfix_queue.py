@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from conftest import SUITE
+from mailha.products import programs
 from mailserver.recipe import DOVECOT
 from twonode import layer
 from twonode.bare import BareSandbox
@@ -314,3 +315,41 @@ for listening in listens:
     assert listening.port in [listener.port for listener in machine.sockets.listeners()]
     print(listening.protocol, listening.port)
 banners.check(machine, Service("postfix", "", listens=listens), 60)""") == checked
+
+
+SITE = """
+import os, socket, threading
+def serve(listener):
+    replies = {b"DATA": b"354 go on", b"RCPT": b"451 4.7.1 later" if IS_STRICT else b"250 ok"}
+    with listener.accept()[0] as client, client.makefile("rb") as lines:
+        client.sendall(b"220 site\\r\\n")
+        for line in lines:
+            client.sendall(replies.get(line[:4], b"250 ok") + b"\\r\\n")
+            if line.startswith(b"DATA"):
+                list(iter(lines.readline, b".\\r\\n"))
+                client.sendall(b"250 ok\\r\\n")
+threading.Thread(target=serve, args=[socket.create_server(("127.0.0.9", 25))]).start()
+"""
+"""Serves one SMTP session in place of the active node."""
+
+
+@pytest.mark.release
+def test_mail_that_waits_on_the_standby_is_reported_until_the_remedy(node):
+    def run(code):
+        return node.python("from mailha.check.local_mail import collect\n"
+                           "from mailha.steps.local_mail import offer, root_address\n"
+                           f"from mailha.pair.node import local\n{code}")
+
+    node.sh("systemctl() { postfix -c /etc/mailha/postfix start; }\n"
+            f"address=127.0.0.9 origin=town.example\n{programs.POSTFIX.standby}")
+    assert run(f"IS_STRICT = True{SITE}address = root_address(local(machine))\n"
+               "print(collect(machine), address, offer(machine, '127.0.0.9', address))"
+               ) == "None root@town.example 451 4.7.1 later"
+    node.sh("echo test | sendmail root")
+    node.wait_for_deferred(1)
+    assert "Connection refused" in run("print(collect(machine))")
+    node.sh(f"mount --bind {LOCAL} {LOCAL}")        # as on the active node
+    assert run("print(collect(machine))") == "None"
+    node.sh(f"umount {LOCAL}")
+    run(f"IS_STRICT = False{SITE}os.system('postqueue -f')")
+    wait_for("the delivery", lambda: run("print(collect(machine))") == "None")

@@ -124,6 +124,12 @@ def test_both_nodes_get_the_answers_and_no_secret_leaks(pair, capsys, answers, s
     assert pair.ran("s3cret") == [False, False]
 
 
+def test_alias_of_root_on_another_server_is_proposed(pair):
+    pair.active.outputs["cat /etc/aliases"] = f"# root: a@b.example\nroot: anna, {PROBE},{ADMIN}\n"
+    pair.set_up(["", "smtp.example.net", "", "", ""])
+    assert pair.standby.settings == WITH_RELAY
+
+
 def test_second_run_does_not_ask_for_stored_settings(pair):
     """The fencing test reboots this machine, and setup does not remember passwords."""
     pair.set_up(RELAY + LOGIN + MAILBOX)
@@ -242,7 +248,7 @@ def test_old_answers_need_no_login_and_missing_settings_are_shown(pair):
 
 
 def test_running_pair_is_offered_missing_settings(pair):
-    assert pair.needs_update(["yes"]) and not pair.needs_update([""]) and not pair.needs_update([])
+    assert pair.needs_update([""]) and not pair.needs_update(["no"]) and not pair.needs_update([])
     pair.put_settings(replace(WITH_RELAY, test_mailbox=PROBE))
     pair.active.outputs["is-active"] = ""
     assert not pair.needs_update([]) and not pair.output

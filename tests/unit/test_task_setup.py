@@ -122,3 +122,13 @@ def test_disk_with_foreign_data_is_refused():
     assert result.code == 1 and DISK in result.err
     assert_is_single(pair)
     assert (pair.disk.files / "invoices").read_text() == "2023"
+
+
+@pytest.mark.extended
+def test_first_setup_tests_the_mailbox_and_shows_why_the_standby_is_refused():
+    pair = two_machines("reset.alice: no\nreset.bob: no\n")
+    pair.bob.functions["local_mail.offer"] = lambda machine, **_: "554 5.7.1 SMTP AUTH is required"
+    _, out, err = pair.run(SETUP)
+    assert_is_complete(pair)
+    assert "A test message has arrived in probe@example.com" in out
+    assert "on bob does not reach root@example.com: 554 5.7.1" in " ".join(err.split())

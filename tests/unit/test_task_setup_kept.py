@@ -107,6 +107,8 @@ def test_typed_secrets_outlast_the_renumbering(monkeypatch):
         "the other machine": pair.bob.address,
         "disk for the mail": DISK,
         "address for alerts": webhook,
+        "address of the test mailbox": "probe@example.com",
+        "IMAP password": "secret",
         "fencing method": "bmc",
         "user of the BMCs": "fencing",
         "addresses of the BMCs": f"{BMCS['alice']} {BMCS['bob']}",
@@ -126,6 +128,7 @@ def test_typed_secrets_outlast_the_renumbering(monkeypatch):
     asked.clear()
     boot_with(pair.alice, NEW)
     assert "This machine is reset now" in pair.run("setup").out and not asked
+    assert "probe@example.com" in pair.bob.read(watch_settings.FILE)
     assert all(webhook in machine.read(watch_settings.FILE) for machine in (pair.alice, pair.bob))
 
 

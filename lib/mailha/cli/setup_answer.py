@@ -41,6 +41,7 @@ MODULES = {
     "host_names": "mailha.steps.host_names",
     "keeping": "mailha.tasks.setup.keeping",
     "kept": "mailha.tasks.setup.steps.kept",
+    "local_mail": "mailha.steps.local_mail",
     "lock": "mailha.tasks.setup.lock",
     "mail_name": "mailha.tasks.setup.address_questions",
     "messages": "mailha.site.messages",

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Sequence
 
+from mailha.flow import smtp
+from mailha.flow.clients import SMTP_PORT, SmtpClient, reply_of
+from mailha.node.machine import Machine
+from mailha.pair.calls import remote
 from mailha.pair.node import NO_SUCH_PROGRAM, Node
 from mailha.products import programs
 from mailha.products.programs import Program
@@ -59,6 +64,29 @@ class SetRelayOrigin(Step):
     def apply(self) -> None:
         """Change the relay's settings. The relay runs only while its node is the standby."""
         self.node.script(programs.CHANGE_RELAY_ORIGIN, _origin(self._active))
+
+
+def root_address(standby: Node) -> str:
+    """Return the address that the standby's relay gives to root; "" if there is no relay."""
+    if standby.exists(programs.STANDBY_POSTFIX_FILE):
+        return "root@" + standby.run(
+            ["postconf", "-c", programs.STANDBY_POSTFIX, "-xh", "myorigin"]
+        )
+    if standby.exists(programs.STANDBY_EXIM):
+        return standby.run(["exim", "-be", "root@$qualify_domain"])
+    return ""
+
+
+@remote("local_mail.offer")
+def offer(machine: Machine, server: str, address: str) -> str:
+    """Offer a message from and to an address, as the relay does. Return the refusal, or ""."""
+    with contextlib.closing(SmtpClient(None, smtp.TIMEOUT)) as client:
+        try:
+            client.begin(server, SMTP_PORT)
+            reply = client.send_envelope(address, address)
+        except OSError as error:
+            return reply_of(error)
+    return "" if reply.startswith("2") else reply
 
 
 def _origin(active: Node) -> str:

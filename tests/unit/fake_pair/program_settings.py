@@ -84,6 +84,12 @@ def set_relay_origin(machine, command):
     machine.write(programs.STANDBY_POSTFIX_FILE, f"myorigin = {command.arguments[-1]}\n")
 
 
+@remote("local_mail.offer")
+def offer_local_mail(machine, server, address):
+    return machine.pair.reach(server).mail_fault
+
+
+@program("postconf", "-c", programs.STANDBY_POSTFIX, "-xh", "myorigin")
 @program("postconf", "-c", programs.STANDBY_POSTFIX, "-nh", "myorigin")
 def relay_origin(machine, command):
     return machine.read(programs.STANDBY_POSTFIX_FILE).partition("myorigin = ")[2]

@@ -14,12 +14,13 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from dataclasses import replace
 from typing import Callable
 
 from mailha.alerts import delivery
 from mailha.common import errors
-from mailha.console.questions import NO, YES, EndOfInput, Questions, validate_yes_no
+from mailha.console.questions import YES, EndOfInput, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
 from mailha.site import model
@@ -63,18 +64,16 @@ class WatchQuestions:
         self.answers: dict[str, str] = {}
         self.recipient = ""
 
-    def ask(self, *, is_brief: bool = False, with_mailbox: bool = False) -> None:
+    def ask(self, *, needs_mailbox: bool = False) -> None:
         """Ask for the missing settings, or read the answers file. Raises errors.Failed.
 
-        is_brief: ask only where alerts go. advice() offers the relay and the test mailbox later.
-        with_mailbox: ask for the test mailbox in any case.
+        needs_mailbox: do not offer to go without a test mailbox.
         """
         if self._questions.is_unattended:
             self._read_answers_file()
         elif not self._questions.is_resumed:
-            self._ask_alerts(is_brief)
-            if with_mailbox or not is_brief:
-                self._ask_mailbox(is_required=with_mailbox)
+            self._ask_alerts()
+            self._ask_mailbox(is_required=needs_mailbox)
         # Fail now if a node's settings file has an invalid line, which a rewrite would lose.
         if self.answers:
             for node in self._pair.nodes:
@@ -102,14 +101,18 @@ class WatchQuestions:
         if problem:
             raise errors.Failed(problem, remedy="correct the answers file")
 
-    def _ask_alerts(self, is_brief: bool) -> None:
+    def _ask_alerts(self) -> None:
         if self._current.has_alerts:
             self._terminal.say(
                 f"Alerts are sent {delivery.describe(self._current)}, as set in {FILE}."
             )
             return
+        self._terminal.say(
+            "Alerts tell you when mail stops or a node fails. They need a webhook, or a mail "
+            "server outside the cluster, such as the one that receives your address."
+        )
         while True:
-            settings = self._ask_alert_settings(is_brief)
+            settings = self._ask_alert_settings()
             problem = ""
             if settings.has_alerts:
                 problem = self._validate_alerts(settings)
@@ -121,22 +124,29 @@ class WatchQuestions:
         if settings.has_alerts:
             self.answers.update(settings_with_prefix(settings, ALERT_PREFIX))
 
-    def _ask_alert_settings(self, is_brief: bool) -> WatchSettings:
+    def _ask_alert_settings(self) -> WatchSettings:
         """Ask once for each alert setting."""
         answer = self._questions.ask_once(
             "email address for alerts, not on this mail server; or the URL of a webhook; or "
             f"'{NONE}'",
-            self._pair.site.recipient or self._email or NONE,
+            self._pair.site.recipient or self._email or self._proposed_recipient(),
             _validate_destination,
         )
         self._email = email_in(answer)
         self._questions.remember(RECIPIENT, self._email or NONE)
         if not self._email:
             return WatchSettings(alert_webhook=answer if is_url(answer) else "")
-        # If the site's MTA cannot send the alerts, they need a relay at once.
-        if is_brief and not self._validate_email():
-            return WatchSettings()
         return self._ask_relay()
+
+    def _proposed_recipient(self) -> str:
+        """Return root's alias on another mail server, unless the administrator has declined."""
+        node = self._pair.active
+        aliases = "" if self._questions.known(RECIPIENT) else node.read("/etc/aliases") or ""
+        for word in " ".join(re.findall(r"(?m)^root:([^#\n]*)", aliases)).replace(",", " ").split():
+            domain = word.partition("@")[2]
+            if domain and not (alerts.address_error(word) or alerts.is_local_domain(node, domain)):
+                return word
+        return NONE
 
     def _ask_relay(self) -> WatchSettings:
         """Ask for the relay and its login. Without a relay, there are no settings."""
@@ -185,7 +195,8 @@ class WatchQuestions:
             return
         self._terminal.say(
             "With a test mailbox, mailha sends a message through all filters every "
-            "minute, logs in, and deletes the message. Use a dedicated account."
+            "minute, logs in, and deletes the message. Without one, it cannot tell that mail "
+            "arrives. Create an account for this purpose alone now, as you create any user."
         )
         while address := empty_if_none(
             self._questions.ask(
@@ -360,7 +371,7 @@ def _accepts(terminal: Terminal, questions: Questions, offers: list[str]) -> boo
     """Return True if the administrator wants these things done now. No input means no."""
     question = f"setup can {', and '.join(offers)}. Do that now (yes or no)"
     try:
-        return questions.ask_once(question, NO[0], validate_yes_no).lower() in YES
+        return questions.ask_once(question, YES[0], validate_yes_no).lower() in YES
     except EndOfInput:
         terminal.line("")
         return False

@@ -27,6 +27,7 @@ from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks.setup import (
     address_questions,
     alert_questions,
+    final_tests,
     inventory_screen,
     move,
     network_questions,
@@ -330,6 +331,7 @@ class NewPairSetup:
         )
         alert_questions.apply_answers(self._terminal, self._questions, pair)
         alert_questions.test_alerts(self._terminal, pair)
+        final_tests.run(self._terminal, pair)
         ip6 = address_questions.address6(self._questions)
         kept_ips = self._questions.known(KEPT).split()
         self._terminal.items(

@@ -186,7 +186,7 @@ class SiteQuestions:
     def _ask_alerts(self, pair: Pair) -> None:
         watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
         is_docker = engine.is_mail_server(pair.site.contents)
-        watch.ask(is_brief=True, with_mailbox=is_docker)
+        watch.ask(needs_mailbox=is_docker)
         if is_docker and not watch.settings.test_mailbox:
             raise FatalError(
                 "a mail server in Docker needs a test mailbox, because its users are unknown",
