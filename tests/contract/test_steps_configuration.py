@@ -72,6 +72,28 @@ def test_setup_does_not_wait_for_main_cf_after_each_setting(machines):
     assert values == ["7s", "30s", "8"] and networks.endswith(f" cidr:{programs.TRUSTED_TABLE}")
 
 
+def test_settings_that_a_template_has_removed_are_found_and_restored(machines):
+    alice = machines.alice
+    template = "virtual_mailbox_maps = static:x\nsmtpd_sasl_type = dovecot\n"
+    alice.write("/etc/postfix/main.cf", template)
+    alice.write("/etc/imapd.conf", "")
+    alice.sh("cd /etc/postfix; cp /usr/share/postfix/master.cf.dist master.cf")
+
+    def run(script):
+        alice.sh("touch -d yesterday /etc/postfix/*.cf")  # or postconf would wait
+        arguments = (ADDRESS, alice.address, "fd00::7", "carol")
+        return alice.node.run_editor(programs.CONFIGURE_VARIABLES + script, *arguments)
+
+    for row in (programs.POSTFIX_NAME, programs.POSTFIX, programs.DOVECOT, programs.CYRUS):
+        before = alice.sh("grep -r . /etc/postfix /etc/imapd.conf")
+        keys = {line.split()[0] for line in run(row.inspect).splitlines()}
+        assert keys == {setting.key for setting in row.settings}
+        assert alice.sh("grep -r . /etc/postfix /etc/imapd.conf") == before
+        assert run(row.configure) == run(row.inspect) == ""
+    assert alice.sh("postconf -h myhostname").startswith("carol.")
+    assert alice.sh("postconf -Ph smtp/unix/smtp_bind_address6") == "fd00::7"
+
+
 def test_link_of_a_user_does_not_redirect_a_mount_of_the_chroot(machines):
     directory = "/var/spool/postfix/filter"
     machines.alice.sh(f"""mkdir -p /run/filter {directory}/run/socket

@@ -165,7 +165,7 @@ def test_rename_keeps_earlier_originals_and_check_reports_later_writes(machines)
     alice.write(contents.FILE, machines.plan(directories=["/var/vmail"]).site.contents.to_json())
 
     def findings():
-        facts = check_site.collect(alice.machine, None, "alice")
+        facts = check_site.collect(alice.machine, None, "alice", [])
         return [(finding.check, finding.level)
                 for finding in check_site.find_problems({"alice": facts})]
 

@@ -24,3 +24,14 @@ def test_exim_is_bound_once(machines, ip6, value):
     assert not node.run_editor(programs.BIND_VARIABLES + programs.EXIM.bind, ADDRESS, ip6)
     node.run_editor(programs.CONFIGURE_VARIABLES + programs.EXIM.configure, ADDRESS, "")
     assert f"\ninterface = {value}\n" in node.run(["exim4", "-bP", "transport", "remote_smtp"])
+
+
+def test_lost_settings_of_exim_are_found_and_restored(machines):
+    def run(script):
+        arguments = (ADDRESS, "", "fd00::7", "carol")
+        return machines.alice.node.run_editor(programs.CONFIGURE_VARIABLES + script, *arguments)
+
+    assert len(run(programs.EXIM.inspect).splitlines()) == len(programs.EXIM.settings)
+    assert run(programs.EXIM.configure) == run(programs.EXIM.inspect) == ""
+    assert run("exim4 -bP primary_hostname").startswith("primary_hostname = carol")
+    assert f"\ninterface = <; {ADDRESS} ; fd00::7\n" in run("exim4 -bP transport remote_smtp")

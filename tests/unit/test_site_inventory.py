@@ -14,6 +14,7 @@ from fake_machine import FakeMachine
 import sample_sites
 from mailha.check import site as check
 from mailha.cluster import cib
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.services import contents, records
@@ -393,6 +394,8 @@ LISTED = sample_sites.site().contents._replace(machine=["backup", "/mnt/usb"])
 def active(server, monkeypatch):
     """The same server as the active node of a pair."""
     monkeypatch.setattr(units, "find", lambda machine, database: server.units)
+    monkeypatch.setattr(check.requirements, "TABLE", ())
+    monkeypatch.setattr(check.settings, "find_missing", lambda *_: {})
     server.put(contents.FILE, LISTED.to_json())
     server.put(records.path_of(LISTED.resource("services")))
     server.machine.sockets.addresses |= {"203.0.113.12", LISTED.address}
@@ -401,7 +404,7 @@ def active(server, monkeypatch):
 
 
 def findings(node, **others):
-    facts = check.collect(node.machine, cib.parse(configuration()), "bob")
+    facts = check.collect(node.machine, cib.parse(configuration()), "bob", [])
     return [(finding.check, finding.found)
             for finding in check.find_problems({"bob": facts, **others})]
 
@@ -460,7 +463,25 @@ def test_saslauthd_that_the_cyrus_agent_starts_is_not_reported_as_left_behind(ac
     assert [name for name, _ in findings(active)] == ["site-service"]
     with_cyrus = cib.parse(configuration(
         resources='<primitive id="imapd" class="ocf" provider="mailha" type="cyrus"/>'))
-    assert check.collect(active.machine, with_cyrus, "bob").units == []
+    assert check.collect(active.machine, with_cyrus, "bob", []).units == []
+
+
+def test_lists_do_not_differ_while_docker_does_not_answer(active, monkeypatch):
+    def hang(*_, **__):
+        raise errors.Failed("Docker does not answer")
+
+    healthy, unknown = check.collect(active.machine, cib.parse(configuration()), "bob", []), []
+    monkeypatch.setattr(check.survey, "collect", hang)
+    assert findings(active, alice=healthy) == []
+    check.collect(active.machine, cib.parse(configuration()), "bob", unknown)
+    assert unknown == ["Docker does not answer"]
+
+
+def test_plugin_is_a_package_of_the_site_but_a_tool_is_not(active):
+    active.units[1].listens = ["127.0.0.1:6379"]
+    for name in ("redis-search", "redis-doc", "libsasl2-modules", "htop"):
+        active.install(name, f"/usr/lib/{name}.so")
+    assert active.inventory().plugins == ["libsasl2-modules", "redis", "redis-search"]
 
 
 def test_check_reports_a_node_without_the_list(active):

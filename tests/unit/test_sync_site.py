@@ -268,3 +268,8 @@ def test_file_of_both_the_machine_and_the_site_is_reported(alice: SyncNode, bob:
 def test_apparmor_is_reloaded_after_a_profile_arrives(alice: SyncNode, bob: SyncNode) -> None:
     alice.write("/etc/apparmor.d/local/usr.sbin.clamd", "/srv/** r,")
     assert hooks.APPARMOR in replicate(alice, bob, selection=start_sender(alice).selection)["due"]
+
+
+def test_syslog_is_restarted_after_its_rules_arrive(alice: SyncNode, bob: SyncNode) -> None:
+    alice.write("/etc/rsyslog.d/1-dovecot.conf", "local5.* /var/log/dovecot.log")
+    assert hooks.SYSLOG in replicate(alice, bob, selection=start_sender(alice).selection)["due"]

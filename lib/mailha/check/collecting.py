@@ -215,7 +215,7 @@ def _add_companions(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 def _add_site(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the parts of the site that do not move with the mail, and its closed ports."""
-    facts.site = site.collect(machine, cib, facts.node)
+    facts.site = site.collect(machine, cib, facts.node, facts.unknown)
     if facts.site.digest:
         listed = contents.read(machine)
         facts.ports = ports.collect(

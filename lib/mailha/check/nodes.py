@@ -7,7 +7,7 @@ import shlex
 from typing import Callable, Iterable, Iterator, Mapping
 
 from mailha.check import (block_lists, certificates, companions, flow, local_mail, logins,
-                          next_start, postfix, settings, site, space, watch_settings)
+                          next_start, postfix, settings, site, space, standby, watch_settings)
 from mailha.check.cluster import Situation
 from mailha.check.needs import facts as needs
 from mailha.check.node import UNKNOWN, Facts
@@ -37,6 +37,7 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
     yield from differences(situation.facts, _how_to_update(situation))
     yield from site.find_problems({node: facts.site for node, facts in situation.facts.items()})
     if situation.is_pair:
+        yield from standby.find_problems(situation, active_nodes(situation))
         yield from needs.find_problems(
             {node: facts.needs for node, facts in situation.facts.items() if facts.needs},
             active_nodes(situation), situation.facts[situation.here].groups)

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import dataclass, field
-from typing import Iterator, Mapping, Sequence
+from typing import Collection, Iterator, Mapping, Sequence
 
 from mailha.common import errors
 from mailha.findings import catalog
-from mailha.findings.finding import NOTE, Finding
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import firewall
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
@@ -61,7 +61,8 @@ def describe(ports: Sequence[object]) -> str:
     return f"port{'s' if ports[1:] else ''} {', '.join(map(str, ports))}"
 
 
-def find_problems(facts: Mapping[str, PortFacts]) -> Iterator[Finding]:
+def find_problems(facts: Mapping[str, PortFacts], active_nodes: Collection[str] = ()
+                  ) -> Iterator[Finding]:
     """Yield the differences. facts: the result of collect(), by node."""
     for (node, own), (peer, other) in itertools.permutations(facts.items(), 2):
         if own.error:
@@ -72,10 +73,14 @@ def find_problems(facts: Mapping[str, PortFacts]) -> Iterator[Finding]:
         used = {*own.listening, *other.listening}.intersection(other.tested)
         for address in sorted(own.closed.keys() & other.closed.keys()):
             ports = sorted(used.intersection(own.closed[address]) - set(other.closed[address]))
-            if ports:
-                yield Finding(
-                    catalog.FIREWALL_DIFFERS, NOTE,
-                    f"{node} closes {describe(ports)} at {address}, but {peer} does not",
-                    "A failover exposes a private service, or locks its clients out.",
-                    f"make the firewalls agree, or edit {closed_ports.FILE} and run 'mailha setup "
-                    "--load-ports'")
+            text = f"{node} closes {describe(ports)} at {address}, but {peer} does not"
+            remedy = (f"make the firewalls agree, or edit {closed_ports.FILE} and run "
+                      "'mailha setup --load-ports'")
+            if peer in active_nodes and set(ports).intersection(observation.STANDARD_PORTS):
+                yield Finding(catalog.FIREWALL_CLOSED, WARNING, text,
+                              "After a failover, clients that are served now are locked out.",
+                              remedy, node)
+            elif ports:
+                yield Finding(catalog.FIREWALL_DIFFERS, NOTE, text,
+                              "A failover exposes a private service, or locks its clients out.",
+                              remedy)

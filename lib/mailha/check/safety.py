@@ -231,7 +231,8 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
     report.findings = [*cluster_findings(situation), *nodes.find_problems(situation, answer_times),
                        *addresses.find_problems(situation),
                        *ports.find_problems({node: facts.ports
-                                             for node, facts in situation.facts.items()}),
+                                             for node, facts in situation.facts.items()},
+                                            nodes.active_nodes(situation)),
                        *power.find_problems(situation.power, situation.here, situation.status),
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
                        *mailboxes.find_problems({node: facts.mailboxes

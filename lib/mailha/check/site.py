@@ -11,23 +11,26 @@ administrator has declared local to the machine.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from dataclasses import dataclass, field
 from typing import Iterator, Mapping
 
+from mailha.check import requirements
 from mailha.check.companions import BY_SETUP, started_by_agents
 from mailha.cluster.cib import Cib, all_resources
-from mailha.common.errors import join_names
+from mailha.common.errors import MailhaError, join_names
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.pair.paths import BACKUP_SUFFIX
+from mailha.products import programs
 from mailha.products.catalog import in_cluster
 from mailha.services import contents, records
-from mailha.services.contents import MOUNTS_AGENT, SERVICES
-from mailha.site import messages, originals, survey, unit_guards
+from mailha.services.contents import MOUNTS_AGENT, SERVICES, Contents
+from mailha.site import messages, originals, settings, survey, unit_guards, units
 from mailha.site.docker import engine, limits
-from mailha.sync import node_identity
+from mailha.sync import node_identity, pause
 
 MAX_LATE_FILES = 3
 
@@ -44,6 +47,12 @@ class SiteFacts:
     bound: services that listen on one of this node's fixed addresses.
     late_files: files that were written to *.before-mailha after the move, messages first.
     docker: what setup would refuse in Docker, each with its remedy.
+    unmet: see mailha.check.requirements.
+    installed: the version of each package; empty if that is unknown.
+    listed, plugins: on the active node, Contents.packages and Inventory.plugins.
+    sockets: the TCP listeners of each unit: on the active node the site's, elsewhere all others.
+    outside: the site's units that are running although the cluster has not started them.
+    both: whether each unit in Contents.both is running.
     """
 
     digest: str = ""
@@ -55,6 +64,13 @@ class SiteFacts:
     bound: list[str] = field(default_factory=list)
     late_files: list[str] = field(default_factory=list)
     docker: dict[str, str] = field(default_factory=dict)
+    unmet: dict[str, list[str]] = field(default_factory=dict)
+    installed: dict[str, str] = field(default_factory=dict)
+    listed: list[str] = field(default_factory=list)
+    plugins: list[str] = field(default_factory=list)
+    sockets: dict[str, list[str]] = field(default_factory=dict)
+    outside: list[str] = field(default_factory=list)
+    both: dict[str, bool] = field(default_factory=dict)
 
 
 def has_site(cib: Cib) -> bool:
@@ -62,18 +78,70 @@ def has_site(cib: Cib) -> bool:
     return any(resource.agent == MOUNTS_AGENT for resource in all_resources(cib))
 
 
-def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
-    """Return the facts of this node. Raises errors.Failed."""
+def collect(machine: Machine, cib: Cib, node: str, unknown: list[str]) -> SiteFacts:
+    """Return the facts of this node. Raises errors.Failed if contents.FILE is damaged.
+
+    unknown: gets the error of each part that fails. The other parts are still reported.
+    """
     if not machine.files.exists(contents.FILE):
         return SiteFacts()
     site = contents.read(machine)
-    facts = SiteFacts(hashlib.sha256(site.to_json().encode()).hexdigest()[:16],
-                      sorted(unit_guards.missing(machine, site)))
-    facts.late_files = sorted(originals.written_later(machine, site.mounts), key=_is_message,
-                              reverse=True)[:MAX_LATE_FILES]
+    facts = SiteFacts(hashlib.sha256(site.to_json().encode()).hexdigest()[:16])
+    with _attempt(unknown):
+        facts.unguarded = sorted(unit_guards.missing(machine, site))
+        facts.late_files = sorted(originals.written_later(machine, site.mounts), key=_is_message,
+                                  reverse=True)[:MAX_LATE_FILES]
+    with _attempt(unknown):
+        facts.installed = pause.versions(machine, ["*"])
+        both = [name if "." in name else f"{name}.service" for name in site.both]
+        facts.both = {unit.name: unit.active not in ("inactive", "failed")
+                      for unit in machine.systemd.units(both).values()}
+    for requirement in requirements.TABLE:
+        with _attempt(unknown):
+            facts.unmet[requirement.kind.name] = requirement.read(machine, site)
     if not records.is_active(machine, site.resource(SERVICES)):
+        with _attempt(unknown):
+            _add_standby(machine, site, facts)
         return facts
+    for row in programs.rows_for_site(site):
+        with _attempt(unknown):
+            facts.unmet.update(settings.find_missing(machine, site, row))
+    with _attempt(unknown):
+        _add_inventory(machine, cib, node, site, facts)
+    return facts
+
+
+@contextlib.contextmanager
+def _attempt(unknown: list[str]) -> Iterator[None]:
+    try:
+        yield
+    except (MailhaError, OSError) as error:
+        unknown.append(str(error))
+
+
+def _add_standby(machine: Machine, site: Contents, facts: SiteFacts) -> None:
+    """Add what runs on the standby, and would be in the way of the site."""
+    for unit, sockets in units.listeners(machine).items():
+        if unit not in site.guarded:
+            facts.sockets[unit] = _tcp(sockets)
+    names = [unit.name for unit in site.units if unit.part]
+    if names:
+        running = machine.systemd.active(names)
+        if not records.is_active(machine, site.resource(SERVICES)):     # it may just have started
+            facts.outside = sorted(running)
+
+
+def _tcp(sockets: list[str]) -> list[str]:
+    return [socket for socket in sockets if not socket.startswith("/")]
+
+
+def _add_inventory(machine: Machine, cib: Cib, node: str, site: Contents, facts: SiteFacts) -> None:
+    """Compare the active node with the site list. Raises errors.Failed."""
     inventory = survey.collect(machine, **survey.existing_decisions(site, cib, node)).inventory
+    facts.listed = [name.partition(":")[0] for name in site.packages]
+    facts.plugins = inventory.plugins
+    facts.sockets = {unit.name: _tcp(unit.listens) for unit in inventory.units
+                     if unit.name in site.guarded}
     products = in_cluster(cib).values()
     listed_units = {*(unit.name for unit in site.units),
                     *(resource.type + suffix for resource in all_resources(cib)
@@ -100,7 +168,6 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                    if socket.rpartition(":")[0].strip("[]") in local_addresses]
     if engine.is_mail_server(site) and engine.is_running(machine):
         facts.docker = dict(limits.problems(machine, site.to_json()))
-    return facts
 
 
 def _is_message(path: str) -> bool:
@@ -118,6 +185,7 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
                       f"{' and '.join(facts)}", "After a failover services or data are missing.",
                       BY_SETUP)
     for node, report in facts.items():
+        yield from requirements.find_problems(node, report.unmet)
         if report.units:
             yield Finding(catalog.SITE_SERVICE, WARNING, f"{join_names(report.units)} on {node} "
                           f"{'does' if len(report.units) == 1 else 'do'} not move with the mail",

@@ -50,6 +50,7 @@ MODULES = {
     "originals": "mailha.site.originals",
     "packages": "mailha.steps.packages",
     "ports": "mailha.tasks.setup.steps.ports",
+    "program_settings": "mailha.tasks.setup.steps.program_settings",
     "queue_mounts": "mailha.steps.queue_mounts",
     "renumbering": "mailha.steps.renumbering",
     "replace": "mailha.tasks.replace.plan",

@@ -3,9 +3,11 @@
 
 Most programs need no row: databases, directory servers, filters and web servers run unchanged from
 the mail disk. The scripts are sh scripts, and are safe to run repeatedly. They get the floating
-address in $address. The configure scripts also get the fixed addresses of both nodes in $nodes, and
-change a file only with postconf or with `edit` (mailha.node.editor). The standby scripts also get
-$origin, the domain that Postfix on the active node appends to "root".
+address in $address. The standby scripts also get $origin, the domain that Postfix on the active
+node appends to "root".
+
+Each Setting is stated once: setup applies what its `find` script reports, and `mailha check` runs
+only that script.
 
 A second table, DUMPS, lists the databases that a backup must dump, because their files cannot be
 copied while they are running.
@@ -13,10 +15,37 @@ copied while they are running.
 
 from __future__ import annotations
 
+import enum
 import fnmatch
 from typing import NamedTuple, Sequence
 
 from mailha.services.contents import Contents
+
+
+class Loss(enum.Enum):
+    """What it means if a running pair has lost a setting."""
+
+    MINOR = "a note"
+    HARMFUL = "a warning"
+    TIES_TO_NODE = "a warning, and a takeover is in doubt"
+
+
+class Setting(NamedTuple):
+    """A setting that a pair needs. Its scripts get CONFIGURE_VARIABLES.
+
+    key: its name in the facts that the nodes exchange.
+    why: the harm if it is missing.
+    find: a script that calls `lacks FILE NAME` for each missing value; NAME has no spaces. It
+        accepts the administrator's own value. The timer runs it, so it must change nothing.
+    apply: a script that runs for each of those calls, with $file and $name. It changes a file only
+        with postconf or with `edit` (mailha.node.editor), and may print a warning.
+    """
+
+    key: str
+    loss: Loss
+    why: str
+    find: str
+    apply: str
 
 
 class Program(NamedTuple):
@@ -25,39 +54,77 @@ class Program(NamedTuple):
     units: patterns; the row applies if one of the site's units matches.
     agent: the name of a resource, such as "cyrus_imapd". The row also applies if that resource runs
         one of the site's units.
-    configure: a script that runs on the active node before setup stops the site. It may print a
-        warning.
+    begin: the first lines of the settings' scripts. They change nothing.
+    end: a script that runs after the settings are applied. It may print a warning.
+    reload: a script that makes the running program use a restored setting.
     bind: a script that makes a running MTA send from $address and $address6, either of which may be
         empty. It runs before the mail server gets a new address of its own.
     files: patterns for the files that these scripts may change.
     standby: a script that prepares a node for the standby role. It runs on both nodes once the
         cluster is running the site.
+    relay: the unit that the standby script enables, and the file that it writes.
     queues: patterns for the queue directories.
     note: a remark for the administrator.
     """
 
     units: Sequence[str] = ()
     agent: str = ""
-    configure: str = ""
+    begin: str = ""
+    settings: Sequence[Setting] = ()
+    end: str = ""
+    reload: str = ""
     bind: str = ""
     files: Sequence[str] = ()
     standby: str = ""
+    relay: Sequence[str] = ()
     queues: Sequence[str] = ()
     note: str = ""
+
+    @property
+    def inspect(self) -> str:
+        """A script that prints "KEY FILE:NAME" for each missing value, and changes nothing."""
+        finds = [f"key={setting.key}\n{setting.find}\n" for setting in self.settings]
+        return 'lacks() { echo "$key $1:$2"; }\n' + self.begin + "".join(finds)
+
+    @property
+    def configure(self) -> str:
+        """A script that applies each missing value on the active node."""
+        script = 'lacks() { missing="$missing $1:$2"; }\n' + self.begin
+        for setting in self.settings:
+            script += f"missing=\n{setting.find}\nfor item in $missing; do\n"
+            script += f"file=${{item%%:*}} name=${{item#*:}}\n{setting.apply}\ndone\n"
+        return script + self.end
 
 
 POSTFIX_FILES = ("/etc/postfix/main.cf", "/etc/postfix/master.cf")
 
+_RELOAD_POSTFIX = "! postfix status 2>/dev/null || postfix reload"
+
+_FIRST_NAME = """\
+first_name() { sed "s/^[^.]*/${first:-&}/"; }
+"""
+"""A filter that turns this node's host name into that of the node on which the site began."""
+
 POSTFIX_NAME = Program(
     units=("postfix*.service",),
     files=("/etc/postfix*/main.cf",),
-    configure="""\
-# Without myhostname, Postfix takes its name and its local domains from the node.
-for directory in $(postconf -h config_directory multi_instance_directories); do
-    [ "$(postconf -c "$directory" -n myhostname)" ] ||
-        postconf -c "$directory" -e "myhostname = $(postconf -c "$directory" -h myhostname)"
-done
+    begin=_FIRST_NAME,
+    settings=[
+        Setting(
+            "postfix-name",
+            Loss.TIES_TO_NODE,
+            "Postfix takes its name and its local domains from the node that runs it.",
+            find="""\
+for directory in $(postconf -h config_directory multi_instance_directories | tr , ' '); do
+    value=$(postconf -c "$directory" -n myhostname)
+    [ "$value" ] || lacks "$directory/main.cf" myhostname
+done""",
+            apply="""\
+postconf -c "${file%/*}" -e "$name = $(postconf -c "${file%/*}" -h $name | first_name)"
 """,
+        )
+    ],
+    reload=_RELOAD_POSTFIX,
     queues=[
         f"/var/spool/postfix*/{part}"
         for part in ("maildrop", "incoming", "active", "deferred", "hold")
@@ -68,10 +135,14 @@ STANDBY_POSTFIX, STANDBY_EXIM = "/etc/mailha/postfix", "/etc/mailha/exim.conf"
 STANDBY_POSTFIX_FILE = f"{STANDBY_POSTFIX}/main.cf"
 TRUSTED_TABLE = "/etc/postfix/mailha-nodes.cidr"
 
-CONFIGURE_VARIABLES = "address=$1 nodes=$2\n"
+CONFIGURE_VARIABLES = "address=$1 nodes=$2 address6=${3:-} first=${4:-}\n"
 BIND_VARIABLES = "address=$1 address6=$2 nodes=\n"
 STANDBY_VARIABLES = "address=$1 origin=$2\n"
-"""The first line of each kind of script, which names its arguments."""
+"""The first line of each kind of script, which names its arguments.
+
+nodes: the fixed IPv4 addresses of both nodes.
+first: when a setting is restored, the short name of the node on which the site began.
+"""
 
 SET_ORIGIN = f"""\
 # The active node has no mailbox or alias for root@<name of this node>. Some programs, such as
@@ -85,7 +156,7 @@ postconf -c {STANDBY_POSTFIX} -e "myorigin = $origin" "recipient_canonical_maps 
 _POSTFIX_SOURCE = """\
 sending_instances() {
     # A relay on this machine, such as a second instance, trusts only the loopback address.
-    for directory in $(postconf -h config_directory multi_instance_directories); do
+    for directory in $(postconf -h config_directory multi_instance_directories | tr , ' '); do
         case $(postconf -c "$directory" -xh relayhost | tr -d '[]') in
         127.*|localhost|localhost:*|::1*) ;;
         *) echo "$directory" ;;
@@ -112,6 +183,73 @@ set_source() {    # TRANSPORT PARAMETER ADDRESS
 """
 """Shell functions that give a transport in $directory a source address, unless it has its own."""
 
+_WRONG_SOURCE = "Mail leaves from the node's own address, which relays and SPF records may reject."
+
+_POSTFIX_SETTINGS = [
+    Setting(
+        "postfix-source",
+        Loss.HARMFUL,
+        _WRONG_SOURCE,
+        find="""\
+for directory in $(sending_instances); do
+    for name in $(postconf -c "$directory" -M smtp/unix relay/unix 2>/dev/null | cut -d ' ' -f 1)
+    do
+        if ! has_source $name smtp_bind_address; then
+            lacks "$directory/master.cf" "$name/unix/smtp_bind_address=$address"
+            own=$address
+        fi
+        [ -z "${address6:-}" ] || [ "$own" != "$address" ] || has_source $name smtp_bind_address6 ||
+            lacks "$directory/master.cf" "$name/unix/smtp_bind_address6=$address6"
+    done
+done""",
+        apply='postconf -c "${file%/*}" -P "$name"',
+    ),
+    Setting(
+        "postfix-retries",
+        Loss.MINOR,
+        "One refused connection delays all mail for five minutes.",
+        find="""\
+# The 20 parallel sessions after such a delay also crowd out others. Each LMTP transport has its own
+# settings, named after it. They do not apply to mailbox_transport, which is called by the "local"
+# transport and causes no such delay.
+for setting in minimal_backoff_time=30s maximal_backoff_time=300s queue_run_delay=30s \\
+        $(postconf -M | awk '$8 == "lmtp" {
+            print $1 "_destination_concurrency_failed_cohort_limit=0"
+            print $1 "_destination_concurrency_limit=8" }') \\
+        $(postconf -h mailbox_transport mailbox_transport_maps | grep -q . &&
+            echo local_destination_recipient_limit=2 local_destination_concurrency_limit=8); do
+    is_set "${setting%%=*}" || lacks /etc/postfix/main.cf "$setting"
+done""",
+        apply='set -- "$@" "$name"',
+    ),
+    Setting(
+        "postfix-nodes",
+        Loss.HARMFUL,
+        "Postfix refuses to relay the standby's mail. Without this file, it defers all mail.",
+        find='for ip in $address $nodes; do grep -qs "^$ip\\b" $table || lacks $table $ip; done',
+        apply="""\
+{ echo "# Made by 'mailha setup': machines that may send mail anywhere."
+  printf '%s OK\\n' $address $nodes; } >$table""",
+    ),
+    Setting(
+        "postfix-networks",
+        Loss.MINOR,
+        "Postfix may refuse to relay the mail of the standby's own programs.",
+        find="""\
+postconf -xh mynetworks | grep -qF $table || lacks /etc/postfix/main.cf mynetworks=...,cidr:$table
+""",
+        apply="""\
+networks=$(postconf -h mynetworks)
+if ! is_set mynetworks; then
+    # The default value contains the addresses of this node.
+    networks="127.0.0.0/8 [::1]/128 $(echo "$networks" | tr ' ' '\\n' |
+        grep -vE '^(127\\.|\\[::1\\]|\\[fe80)|/(32|128)$' | xargs)"
+fi
+set -- "$@" "mynetworks = $networks cidr:$table"
+""",
+    ),
+]
+
 POSTFIX = Program(
     agent="postfix",
     files=(*POSTFIX_FILES, "/etc/postfix-*/master.cf", TRUSTED_TABLE),
@@ -135,40 +273,19 @@ for directory in $(sending_instances); do
     ! postfix -c "$directory" status 2>/dev/null || postfix -c "$directory" reload
 done
 """,
-    configure=_POSTFIX_SOURCE
+    begin=_POSTFIX_SOURCE
+    + f"table={TRUSTED_TABLE}\n"
     + """\
-# Other mail servers check the address from which mail comes.
-for directory in $(sending_instances); do
-    for name in smtp relay; do set_source $name smtp_bind_address "$address" || :; done
-done
+present=$(postconf -nH)
+is_set() { echo "$present" | grep -qxF "$1"; }
 # The new settings are collected in "$@". After each change of main.cf, Postfix's programs wait
 # about two seconds before they read it.
 set --
-# By default, one refused connection delays all mail for five minutes, and the 20 parallel sessions
-# that follow crowd out others. Each LMTP transport has its own settings, named after it. They do
-# not apply to mailbox_transport, which is called by the "local" transport and causes no such delay.
-for setting in minimal_backoff_time=30s maximal_backoff_time=300s queue_run_delay=30s \\
-        $(postconf -M | awk '$8 == "lmtp" {
-            print $1 "_destination_concurrency_failed_cohort_limit=0"
-            print $1 "_destination_concurrency_limit=8" }') \\
-        $(postconf -h mailbox_transport mailbox_transport_maps | grep -q . &&
-            echo local_destination_recipient_limit=2 local_destination_concurrency_limit=8); do
-    # Keep the administrator's value.
-    [ "$(postconf -n "${setting%%=*}")" ] || set -- "$@" "$setting"
-done
-# The standby relays the mail of its own programs through the floating address.
-table=/etc/postfix/mailha-nodes.cidr
-{ echo "# Made by 'mailha setup': machines that may send mail anywhere."
-  printf '%s OK\\n' $address $nodes; } >$table
-networks=$(postconf -h mynetworks)
-if [ -z "$(postconf -n mynetworks)" ]; then
-    # The default value contains the addresses of this node.
-    networks="127.0.0.0/8 [::1]/128 $(echo "$networks" | tr ' ' '\\n' |
-        grep -vE '^(127\\.|\\[::1\\]|\\[fe80)|/(32|128)$' | xargs)"
-fi
-case $networks in *$table*) ;; *) set -- "$@" "mynetworks = $networks cidr:$table" ;; esac
-[ $# = 0 ] || postconf -e "$@"
 """,
+    settings=_POSTFIX_SETTINGS,
+    end='[ $# = 0 ] || postconf -e "$@"\n',
+    reload=_RELOAD_POSTFIX,
+    relay=("mailha-postfix.service", STANDBY_POSTFIX_FILE),
     standby=f"""\
 mkdir -p {STANDBY_POSTFIX}; cd {STANDBY_POSTFIX}
 cat >main.cf <<END
@@ -200,47 +317,66 @@ END
 )
 
 
-def _defer_unknown_recipients(name: str, reply_code: str) -> str:
-    """Return a script that makes Postfix defer a message if LMTP does not find its recipient."""
-    return f"""\
-# While its user database is down, the mail server rejects existing users, and Postfix would bounce
-# their mail. If Postfix has its own list of users, it can treat that reply as temporary.
-if [ "$(postconf -h virtual_mailbox_maps 2>/dev/null)" ] &&
-        [ -z "$(postconf -n lmtp_reply_filter)" ]; then
-    printf '%s\\n' '/^{reply_code} 5\\.1\\.1 (.*)/ 450 4.1.1 $1' >/etc/postfix/{name}-replies
-    postconf -e 'lmtp_reply_filter = regexp:/etc/postfix/{name}-replies'
-fi
-"""
+def _defer_unknown_recipients(server: str, reply_code: str) -> Setting:
+    """Return the setting that makes Postfix defer a message if LMTP does not find its recipient."""
+    table = f"/etc/postfix/{server}-replies"
+    return Setting(
+        f"{server}-replies",
+        Loss.HARMFUL,
+        "While the user database is down, mail for existing users bounces.",
+        find=f"""\
+# Postfix can treat the reply as temporary only if it has its own list of users.
+if [ "$(postconf -h virtual_mailbox_maps 2>/dev/null)" ]; then
+    case $(postconf -n lmtp_reply_filter) in
+    '') lacks /etc/postfix/main.cf lmtp_reply_filter=regexp:{table} ;;
+    *regexp:{table}) [ -e {table} ] || lacks /etc/postfix {server}-replies ;;
+    esac
+fi""",
+        apply=f"""\
+[ -s {table} ] || printf '%s\\n' '/^{reply_code} 5\\.1\\.1 (.*)/ 450 4.1.1 $1' >{table}
+[ -d $file ] || postconf -e $name""",
+    )
 
 
 DOVECOT = Program(
     agent="dovecot_imapd",
     files=(*POSTFIX_FILES, "/etc/postfix/dovecot-replies"),
-    configure=_defer_unknown_recipients("dovecot", "550")
-    + """\
-# If Postfix uses Dovecot for SASL, smtpd exits while Dovecot is down. By default Postfix then
-# accepts no mail for a minute.
-if [ "$(postconf -h smtpd_sasl_type 2>/dev/null)" = dovecot ] &&
-        [ -z "$(postconf -n service_throttle_time)" ]; then
-    postconf -e 'service_throttle_time = 5s'
-fi
-""",
+    settings=[
+        _defer_unknown_recipients("dovecot", "550"),
+        Setting(
+            "dovecot-sasl",
+            Loss.MINOR,
+            "smtpd exits while Dovecot is down, and Postfix then accepts no mail for a minute.",
+            find="""\
+[ "$(postconf -h smtpd_sasl_type 2>/dev/null)" != dovecot ] ||
+    [ "$(postconf -n service_throttle_time)" ] ||
+    lacks /etc/postfix/main.cf service_throttle_time=5s""",
+            apply="postconf -e $name",
+        ),
+    ],
+    reload=_RELOAD_POSTFIX,
 )
 
 KOPANO = Program(
     agent="kopano_services",
     files=(*POSTFIX_FILES, "/etc/postfix/kopano-replies"),
-    configure=_defer_unknown_recipients("kopano", "503"),
+    settings=[_defer_unknown_recipients("kopano", "503")],
+    reload=_RELOAD_POSTFIX,
 )
 
 CYRUS = Program(
     agent="cyrus_imapd",
     files=("/etc/imapd.conf",),
-    configure="""\
-# The passwords in sasldb2 are valid only for this name, which defaults to the node name.
-grep -qi '^servername *:' /etc/imapd.conf ||
-    edit /etc/imapd.conf append "servername: $(uname -n)"
-""",
+    begin=_FIRST_NAME,
+    settings=[
+        Setting(
+            "cyrus-name",
+            Loss.TIES_TO_NODE,
+            "The passwords in sasldb2 are valid only for one name, which is now that of the node.",
+            find="grep -qi '^servername *:' /etc/imapd.conf || lacks /etc/imapd.conf servername",
+            apply='edit $file append "$name: $(uname -n | first_name)"',
+        )
+    ],
 )
 
 _EXIM = """\
@@ -253,9 +389,10 @@ _EXIM_SETTINGS = (
     _EXIM
     + """\
 config=$($exim -bP config_file)
+is_set() { $exim -bP config | grep -qE "^ *$1 *=" || $exim -bP macros | grep -q "^$1="; }
 add() {
     # Exim refuses an option or macro that is set twice.
-    if $exim -bP config | grep -qE "^ *$1 *=" || $exim -bP macros | grep -q "^$1="; then
+    if is_set "$1"; then
         return
     elif [ "$config" = /var/lib/exim4/config.autogenerated ]; then
         edit /etc/exim4/exim4.conf.localmacros append "$1 = $2"
@@ -267,6 +404,16 @@ add() {
 }
 """
 )
+
+_RELOAD_EXIM = """\
+for unit in exim4 exim; do ! systemctl is-active --quiet $unit || systemctl reload $unit; done
+"""
+
+
+def _exim_option(name: str, value: str, loss: Loss, why: str) -> Setting:
+    find = f'is_set {name} || lacks "$config" {name}'
+    return Setting(f"exim-{name}", loss, why, find, apply=f'add {name} "{value}"')
+
 
 EXIM = Program(
     units=("exim4.service", "exim.service"),
@@ -281,19 +428,37 @@ EXIM = Program(
 sources=$address$address6
 [ -z "$address6" ] || sources="<; ${address:+$address ; }$address6"
 add REMOTE_SMTP_INTERFACE "$sources"
-for unit in exim4 exim; do ! systemctl is-active --quiet $unit || systemctl reload $unit; done
+"""
+    + _RELOAD_EXIM
+    + """\
 $exim -bP transports | grep -q '^interface = .' ||
     echo "warning: add 'interface = REMOTE_SMTP_INTERFACE' to Exim's smtp transports now"
 """,
-    configure=_EXIM_SETTINGS
-    + """\
-# Without primary_hostname, Exim takes its name and its local domains from the node.
-add primary_hostname "$(value primary_hostname)"
-# This file exists only underneath the mount, so only the standby queues its local mail.
-add queue_only_file "$spool/mailha-standby"
-# Other mail servers check the address from which mail comes. Debian's transport has this macro.
-add REMOTE_SMTP_INTERFACE "$address"
-""",
+    begin=_EXIM_SETTINGS + _FIRST_NAME,
+    settings=[
+        _exim_option(
+            "primary_hostname",
+            "$(value primary_hostname | first_name)",
+            Loss.TIES_TO_NODE,
+            "Exim takes its name and its local domains from the node that runs it.",
+        ),
+        # This file exists only underneath the mount, so only the standby queues its local mail.
+        _exim_option(
+            "queue_only_file",
+            "$spool/mailha-standby",
+            Loss.HARMFUL,
+            "The standby delivers the mail of its own programs to its local disk.",
+        ),
+        # Debian's transport has this macro.
+        _exim_option(
+            "REMOTE_SMTP_INTERFACE",
+            "${address6:+<; }$address${address6:+ ; $address6}",
+            Loss.HARMFUL,
+            _WRONG_SOURCE,
+        ),
+    ],
+    reload=_RELOAD_EXIM,
+    relay=("mailha-exim.service", STANDBY_EXIM),
     standby=_EXIM
     + """\
 cat >/etc/mailha/exim.conf <<END
@@ -339,18 +504,27 @@ command that talks to the server.
 REDIS = Program(
     units=("redis*.service", "valkey*.service"),
     files=("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf"),
-    configure=_REDIS
-    + """\
-# By default Redis saves changes up to an hour late. The running server must write the first
-# append-only file: if Redis were simply restarted with the new setting, it would come up empty.
-if [ "$(setting appendonly)" = yes ]; then
-    :
-elif [ "$config" ] && [ "$($client config set appendonly yes 2>&1)" = OK ]; then
+    begin=_REDIS,
+    settings=[
+        Setting(
+            "redis-journal",
+            Loss.HARMFUL,
+            "Redis saves changes up to an hour late, so a power cut loses them.",
+            find="""\
+[ -z "$config" ] || [ "$(setting appendonly)" = yes ] || lacks "$config" appendonly=yes""",
+            apply="""\
+# The running server must write the first append-only file: if Redis were simply restarted with the
+# new setting, it would come up empty.
+if [ "$($client config set appendonly yes 2>&1)" = OK ]; then
     while $client info persistence | grep -qE '^aof_rewrite_(in_progress|scheduled):1'; do
         sleep 0.2
     done
     edit "$config" replace '(?i)\\s*appendonly\\s.*' 'appendonly yes'
-else
+fi""",
+        )
+    ],
+    end="""\
+if [ "$(setting appendonly)" != yes ]; then
     echo "Redis would lose its latest changes in a power cut; run 'CONFIG SET appendonly yes'," \\
         "then 'CONFIG REWRITE'"
 fi
@@ -359,7 +533,7 @@ fi
 
 POSTGRESQL = Program(
     units=("postgresql*.service",),
-    configure="""\
+    end="""\
 [ "$(runuser -u postgres -- psql -Atc 'show fsync' 2>/dev/null)" != off ] ||
     echo "PostgreSQL has fsync = off, so a power cut can destroy its data"
 """,
@@ -368,10 +542,18 @@ POSTGRESQL = Program(
 FAIL2BAN = Program(
     units=("fail2ban.service",),
     files=("/etc/logrotate.d/fail2ban",),
-    configure="""\
-# Otherwise logrotate fails every night on the standby.
-edit /etc/logrotate.d/fail2ban change '(?!.*[|][|]).*fail2ban-client flushlogs.*' '\\g<0> || true'
+    settings=[
+        Setting(
+            "fail2ban-logrotate",
+            Loss.MINOR,
+            "logrotate fails every night on the standby.",
+            find="""\
+! grep -s 'fail2ban-client flushlogs' /etc/logrotate.d/fail2ban | grep -qvF '||' ||
+    lacks /etc/logrotate.d/fail2ban '||true'
 """,
+            apply="edit $file change '(?!.*[|][|]).*fail2ban-client flushlogs.*' '\\g<0> || true'",
+        )
+    ],
     note="fail2ban runs on the active node only, and does not protect SSH on the standby.",
 )
 
@@ -399,9 +581,6 @@ TABLE = (
     FAIL2BAN,
     OTHER_MTAS,
 )
-
-RELAY_UNITS = ("mailha-postfix", "mailha-exim")
-"""The units that the standby scripts enable."""
 
 CHANGE_RELAY_ORIGIN = f"origin=$1\n{SET_ORIGIN}systemctl try-restart mailha-postfix"
 

@@ -20,7 +20,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.services import contents, guards
-from mailha.site import machine_services, units, used_paths
+from mailha.site import machine_services, plugins, units, used_paths
 from mailha.site.docker import engine, storage
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.places import (ALWAYS_MOVING, PARENTS, SitePaths, has_users, is_volume, is_within,
@@ -50,6 +50,7 @@ class Inventory:
     network: network mounts, which must be the same on both nodes.
     kept: the paths that stay on the machine although they could belong to the site.
     excluded, owned, packages: see Contents.
+    plugins: the other packages that the standby needs; see mailha.site.plugins.
     reassigned: the source packages that are assigned to the machine.
     strays: listeners that no unit has started, so that they would be missing after a failover.
     containers: the running containers that do not move.
@@ -73,6 +74,7 @@ class Inventory:
     excluded: list[str] = field(default_factory=list)
     owned: list[str] = field(default_factory=list)
     packages: list[str] = field(default_factory=list)
+    plugins: list[str] = field(default_factory=list)
     reassigned: list[str] = field(default_factory=list)
     strays: list[str] = field(default_factory=list)
     containers: list[str] = field(default_factory=list)
@@ -150,6 +152,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     if with_docker:
         result.packages += [package.name for package in database.docker_packages()]
     _classify_configuration(database, result)
+    result.plugins = plugins.find(machine, database, result.units)
     _find_containers_and_strays(machine, result)
     if with_docker:
         moving = {identifier[:12] for identifier, _ in engine.processes(machine)}

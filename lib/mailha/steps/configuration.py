@@ -30,7 +30,7 @@ from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
 from mailha.steps import host_names, skeleton
 from mailha.steps.state import Uncommitted
-from mailha.sync import accounts, node_identity, own_files, safe_paths, selection
+from mailha.sync import accounts, hooks, node_identity, own_files, safe_paths, selection
 from mailha.sync.scanning import FILE, Scanner
 
 OVERWRITTEN = "/var/lib/mailha/before-setup"
@@ -289,6 +289,7 @@ def _activate(machine: Machine) -> None:
     succeeds(["ldconfig"])
     if succeeds(["systemctl", "is-active", "--quiet", "apparmor"]):
         succeeds(["systemctl", "reload", "apparmor"])
+    hooks.restart_syslog(machine, SCAN_TIMEOUT)
     machine.children.run(["sync"], timeout=SCAN_TIMEOUT)
 
 

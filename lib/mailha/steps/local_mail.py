@@ -10,35 +10,47 @@ from mailha.flow import smtp
 from mailha.flow.clients import SMTP_PORT, SmtpClient, reply_of
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.node import NO_SUCH_PROGRAM, Node
+from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.products.programs import Program
+from mailha.site import settings
 from mailha.site.model import Pair
 from mailha.steps.step import Step
 
 
 class RelayLocalMail(Step):
-    """Relay mail from a node's local programs while the node is the standby."""
+    """Relay mail from a node's local programs while the node is the standby.
+
+    keeps_files: True if the administrator may have changed the relay's configuration.
+    """
 
     title = "relay mail from the node's local programs through the floating address"
 
-    def __init__(self, node: Node, pair: Pair, rows: Sequence[Program]) -> None:
+    def __init__(
+        self, node: Node, pair: Pair, rows: Sequence[Program], *, keeps_files: bool = False
+    ) -> None:
         super().__init__(node)
         self._pair = pair
+        self._keeps_files = keeps_files
         self._rows = [row for row in rows if row.standby]
 
     def done(self) -> bool:
-        """Return True if the site has no MTA that can relay, or the relay's unit is enabled."""
-        if not self._rows:
-            return True
-        is_enabled = ["systemctl", "is-enabled", "--quiet"]
-        return any(self.node.succeeds([*is_enabled, unit]) for unit in programs.RELAY_UNITS)
+        """Return True if the site has no MTA that can relay, or the relay is ready."""
+        for unit, file in (row.relay for row in self._rows):
+            is_enabled = self.node.succeeds(["systemctl", "is-enabled", "--quiet", unit])
+            if not is_enabled or not self.node.exists(file):
+                return False
+        return True
 
     def apply(self) -> None:
         """Configure and enable the null client."""
         for row in self._rows:
-            script = programs.STANDBY_VARIABLES + row.standby
-            self.node.script(script, self._pair.site.ip, _origin(self._pair.active))
+            unit, file = row.relay
+            if self._keeps_files and self.node.exists(file):
+                self.node.run(["systemctl", "enable", "--quiet", "--now", "--no-block", unit])
+            else:
+                script = programs.STANDBY_VARIABLES + row.standby
+                self.node.script(script, self._pair.site.ip, settings.origin(self._pair.active))
 
 
 class SetRelayOrigin(Step):
@@ -56,14 +68,11 @@ class SetRelayOrigin(Step):
 
     def done(self) -> bool:
         """Return True if the node has no relay for local mail, or the relay has this myorigin."""
-        if not self.node.exists(programs.STANDBY_POSTFIX_FILE):
-            return True
-        result = self.node.attempt(["postconf", "-c", programs.STANDBY_POSTFIX, "-nh", "myorigin"])
-        return result.code == 0 and result.stdout.strip() == _origin(self._active)
+        return settings.has_relay_origin(self.node, self._active)
 
     def apply(self) -> None:
         """Change the relay's settings. The relay runs only while its node is the standby."""
-        self.node.script(programs.CHANGE_RELAY_ORIGIN, _origin(self._active))
+        self.node.script(programs.CHANGE_RELAY_ORIGIN, settings.origin(self._active))
 
 
 def root_address(standby: Node) -> str:
@@ -87,12 +96,3 @@ def offer(machine: Machine, server: str, address: str) -> str:
         except OSError as error:
             return reply_of(error)
     return "" if reply.startswith("2") else reply
-
-
-def _origin(active: Node) -> str:
-    """Return the domain that Postfix on the active node appends to "root", or Postfix's default."""
-    # On a site with Exim, postconf is missing or has no main.cf.
-    origin = active.run(["postconf", "-xh", "myorigin"], accept=(0, 1, NO_SUCH_PROGRAM))
-    if origin.startswith("/"):  # Debian allows the name of a file
-        origin = (active.read(origin) or "").partition("\n")[0].strip()
-    return origin or "$myhostname"

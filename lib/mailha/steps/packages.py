@@ -149,11 +149,12 @@ def _required_packages(source: NodeSoftware, standby: NodeSoftware, needed: set[
     return required
 
 
-def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> dict[str, str]:
+def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str],
+           plugins: Sequence[str] = ()) -> dict[str, str]:
     """Return the packages to install, each with its version, or with "" if any version will do."""
     requests = {}
     aligned = set()     # source packages whose binary packages must all match the source node
-    for name in _required_packages(source, standby, needed):
+    for name in _required_packages(source, standby, needed.union(plugins)):
         package, present = source.packages[name], standby.packages.get(name)
         is_needed = name in needed and package.kind != MACHINE
         if present and present.configured and (present.version == package.version or not is_needed):
@@ -194,7 +195,7 @@ class _Comparison:
     """
 
     def __init__(self, source: Node, standby: Node, needed: Sequence[str],
-                 machine_sources: Sequence[str]) -> None:
+                 machine_sources: Sequence[str], plugins: Sequence[str]) -> None:
         self._source, self._standby = source, standby
         self.model, self.present = (
             NodeSoftware(**node.call(list_software, timeout=300,
@@ -205,7 +206,7 @@ class _Comparison:
                         for name in needed}
         for name in filter(is_docker, self._needed.intersection(self.model.packages)):
             self.model.packages[name].kind = SITE
-        self.requests = select(self.model, self.present, self._needed)
+        self.requests = select(self.model, self.present, self._needed, plugins)
         self.snaps = [name for name in self.model.snaps if name not in self.present.snaps]
         self.repositories: dict[str, Any] = {}
         if self.model.system == self.present.system:
@@ -287,15 +288,16 @@ class _Comparison:
 
 
 def plan(source: Node, standby: Node, needed: Sequence[str],
-         machine_sources: Sequence[str]) -> PackagePlan:
+         machine_sources: Sequence[str], plugins: Sequence[str] = ()) -> PackagePlan:
     """Return what InstallPackages will do. Only scratch files are written.
 
     needed: the packages that must have the same version on both nodes.
     machine_sources: the source packages that the administrator has assigned to the machine.
+    plugins: the packages that the standby must have in any version.
 
     Raises errors.Failed if the installation cannot work.
     """
-    return _Comparison(source, standby, needed, machine_sources).simulate()
+    return _Comparison(source, standby, needed, machine_sources, plugins).simulate()
 
 
 @remote("packages.install_named")
@@ -315,14 +317,16 @@ class InstallPackages(Step):
     interruptible = False
 
     def __init__(self, standby: Node, source: Node, needed: Sequence[str],
-                 machine_sources: Sequence[str]) -> None:
+                 machine_sources: Sequence[str], plugins: Sequence[str] = ()) -> None:
         super().__init__(standby)
+        self._plugins = plugins
         self._source = source
         self._needed = needed
         self._machine_sources = machine_sources
 
     def _compare(self) -> _Comparison:
-        return _Comparison(self._source, self.node, self._needed, self._machine_sources)
+        return _Comparison(self._source, self.node, self._needed, self._machine_sources,
+                           self._plugins)
 
     def done(self) -> bool:
         """Return True if nothing is missing and no installation is unfinished."""

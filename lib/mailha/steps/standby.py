@@ -16,7 +16,9 @@ MAX_NAMES = 12
 """The number of users or packages that an item lists."""
 
 
-def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()) -> list[Step]:
+def standby_steps(
+    pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (), *, may_renumber: bool = True
+) -> list[Step]:
     """Return the steps that install the site's software on the standby.
 
     First come the guards, the drop-ins that allow only the cluster to start a unit, because a
@@ -27,9 +29,9 @@ def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (
     """
     steps: list[Step] = [
         units.GuardStandby(pair, conflicts),
-        users.CreateUsers(pair.standby, pair.active),
+        users.CreateUsers(pair.standby, pair.active, may_renumber=may_renumber),
         packages.InstallPackages(
-            pair.standby, pair.active, inventory.packages, inventory.reassigned
+            pair.standby, pair.active, inventory.packages, inventory.reassigned, inventory.plugins
         ),
     ]
     if engine.is_mail_server(pair.site.contents):
@@ -38,7 +40,7 @@ def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (
 
 
 def standby_changes(
-    pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()
+    pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (), *, may_renumber: bool = True
 ) -> list[tuple[str, str]]:
     """Return the users and packages that the standby will get, as items to print.
 
@@ -47,8 +49,10 @@ def standby_changes(
     Raises errors.Failed if the users or packages cannot be installed on the standby.
     """
     docker.require_unused(pair.standby, pair.site.contents)
-    accounts = users.plan(pair.active, pair.standby)
-    software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
+    accounts = users.plan(pair.active, pair.standby, may_renumber=may_renumber)
+    software = packages.plan(
+        pair.active, pair.standby, inventory.packages, inventory.reassigned, inventory.plugins
+    )
     items = []
     if len(accounts.create) > MAX_NAMES:
         items.append(("  New users", errors.join_names(accounts.create)))

@@ -138,6 +138,24 @@ def start(node: Node, names: Sequence[str]) -> list[str]:
     return [name for name in names if name not in active]
 
 
+class WriteGuards(Step):
+    """Write the guards that a node lacks. No unit is stopped."""
+
+    title = "allow only the cluster to start the site's services"
+
+    def __init__(self, node: Node, listed: Contents) -> None:
+        super().__init__(node)
+        self._listed = listed
+
+    def done(self) -> bool:
+        """Return True if each unit has its guard."""
+        return not self.node.call(_lacks_guard, listed=self._listed.to_json())
+
+    def apply(self) -> None:
+        """Write the guards."""
+        write_guards(self.node, self._listed)
+
+
 class GuardStandby(Step):
     """Stop the site's units on the standby, and allow only the cluster to start them.
 

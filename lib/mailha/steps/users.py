@@ -98,11 +98,26 @@ def _new_ids(source: dict[str, int], standby: dict[str, int]) -> dict[str, int]:
     return changes
 
 
-def compare(source: AccountFiles, standby: AccountFiles) -> UserPlan:
+def _omit_taken_ids(source: AccountFiles, standby: AccountFiles) -> None:
+    """Drop the source's accounts that the standby could get only by renumbering."""
+    taken_uids, taken_gids = set(standby.uids.values()), set(standby.gids.values())
+    dropped_gids = set()
+    for name in source.gids.keys() - standby.gids.keys():
+        if source.gids[name] in taken_gids:
+            dropped_gids.add(source.gids.pop(name))
+    for name in source.users.keys() - standby.users.keys():
+        if source.uids[name] in taken_uids or source.users[name].gid in dropped_gids:
+            del source.users[name]
+
+
+def compare(source: AccountFiles, standby: AccountFiles, *, may_renumber: bool = True) -> UserPlan:
     """Return the changes that make the standby's accounts match those of the source."""
-    changes = UserPlan(
-        uids=_new_ids(source.uids, standby.uids), gids=_new_ids(source.gids, standby.gids)
-    )
+    changes = UserPlan()
+    if may_renumber:
+        changes.uids = _new_ids(source.uids, standby.uids)
+        changes.gids = _new_ids(source.gids, standby.gids)
+    else:
+        _omit_taken_ids(source, standby)
     changes.renumber = [
         *(f"{name} {standby.uids[name]} -> {uid}" for name, uid in changes.uids.items()),
         *(f"group {name} {standby.gids[name]} -> {gid}" for name, gid in changes.gids.items()),
@@ -137,9 +152,9 @@ def _useradd(name: str, user: PasswdEntry, group: str) -> list[str]:
     return [*command, "--home-dir", user.home or "/", "--shell", user.shell, name]
 
 
-def plan(source: Node, standby: Node) -> UserPlan:
+def plan(source: Node, standby: Node, *, may_renumber: bool = True) -> UserPlan:
     """Return what CreateUsers will do. Changes nothing; raises errors.Failed if it cannot work."""
-    changes = compare(read(source), read(standby))
+    changes = compare(read(source), read(standby), may_renumber=may_renumber)
     if changes.renumber:
         blockers = standby.call(renumbering.blockers, uids=changes.uids, gids=changes.gids)
         if blockers:
@@ -158,13 +173,14 @@ class CreateUsers(Step):
     title = "create the users and groups with the same ids"
     interruptible = False
 
-    def __init__(self, standby: Node, source: Node) -> None:
+    def __init__(self, standby: Node, source: Node, *, may_renumber: bool = True) -> None:
         super().__init__(standby)
         self._source = source
+        self._may_renumber = may_renumber
 
     def done(self) -> bool:
         """Return True if all accounts match and no renumbering is unfinished."""
-        changes = compare(read(self._source), read(self.node))
+        changes = compare(read(self._source), read(self.node), may_renumber=self._may_renumber)
         return not (changes.renumber or changes.commands or self.node.exists(renumbering.JOURNAL))
 
     def apply(self) -> str | None:
@@ -172,7 +188,7 @@ class CreateUsers(Step):
         remarks = []
         if self.node.exists(renumbering.JOURNAL):
             remarks += self.node.call(renumbering.resume, timeout=TIMEOUT)
-        changes = plan(self._source, self.node)
+        changes = plan(self._source, self.node, may_renumber=self._may_renumber)
         if changes.renumber:
             remarks += self.node.call(
                 renumbering.renumber, timeout=TIMEOUT, uids=changes.uids, gids=changes.gids

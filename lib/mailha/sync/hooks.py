@@ -30,11 +30,13 @@ TIMEOUT = 60.0
 """Timeout for one command, in seconds."""
 
 DAEMON_RELOAD, SYSCTL, ACCOUNTS, RELOAD = "daemon-reload", "sysctl", "accounts", "reload "
-APPARMOR = "apparmor"
+APPARMOR, SYSLOG = "apparmor", "syslog"
 """The hook names. RELOAD is a prefix and is followed by the service name."""
 
 _UNIT_DIRECTORIES = ("/etc/systemd/system/", "/usr/local/lib/systemd/system/",
                      "/usr/lib/systemd/system/", "/lib/systemd/system/")
+_SYSLOG = ReloadedService(("rsyslog.service", "syslog-ng.service"),
+                          ("/etc/rsyslog.", "/etc/syslog-ng/"))
 _SYSCTL_PATHS = ("/etc/sysctl.conf", "/etc/sysctl.d/")
 # These systemd drop-ins mark a unit that the cluster manages: mailha's guard, which keeps the unit
 # from starting on the standby, and Pacemaker's override.
@@ -76,6 +78,8 @@ class Hooks:
                     names.add(SYSCTL)
             elif path.startswith("/etc/apparmor.d/"):
                 names.add(APPARMOR)
+            elif path.startswith(_SYSLOG.paths):
+                names.add(SYSLOG)
             elif path == accounts.FILE:
                 names.add(ACCOUNTS)
             else:
@@ -111,6 +115,8 @@ class Hooks:
             self._command("sysctl", "--system")
         elif name == APPARMOR:
             self._reload(ReloadedService(("apparmor.service",), ()))
+        elif name == SYSLOG:
+            restart_syslog(self._machine, max(0.1, self._time_left()))
         elif name == ACCOUNTS:
             warnings = accounts.merge(self._machine, contents.read(self._machine))
             if warnings:
@@ -142,6 +148,13 @@ class Hooks:
 
     def _command(self, *argv: str) -> None:
         self._machine.children.run(argv, timeout=max(0.1, self._time_left()))
+
+
+def restart_syslog(machine: Machine, timeout: float) -> None:
+    """Make a running syslog daemon read the site's rules. rsyslog cannot reload them."""
+    if machine.systemd.running():
+        for unit in machine.systemd.active(_SYSLOG.units, timeout=timeout):
+            machine.children.run(["systemctl", "try-restart", "--no-block", unit], timeout=timeout)
 
 
 def run_pending(machine: Machine, resource: str, selection: Selection, services: Sequence[str], *,

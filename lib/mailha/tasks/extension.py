@@ -39,6 +39,12 @@ class Extension(NamedTuple):
     retired: Sequence[str] = ()
 
     @property
+    def may_renumber(self) -> bool:
+        """True if services or data join the site, whose owners must have the same ids."""
+        added = self.pair.site.contents.guarded.keys() - self.before.guarded.keys()
+        return self.converts or bool(added or self.survey.inventory.directories)
+
+    @property
     def reassigned(self) -> list[str]:
         """The units that leave the site, because they now run on one machine or on both."""
         dropped = self.before.guarded.keys() - self.pair.site.contents.guarded.keys()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import json
 
-from fake_pair.registry import on, program, remote, script
+from fake_pair.registry import on, program, remote, run_unchanged, script
 
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products import programs
@@ -30,10 +30,21 @@ def configure(row, machine, command):
     for path in _read_all(machine, row.files):
         machine.execute("edit", path, "replace", ADJUSTED, ADJUSTED)
     if row is programs.POSTFIX:
-        machine.write(programs.TRUSTED_TABLE, " ".join(command.arguments))
+        machine.write(programs.TRUSTED_TABLE, " ".join(command.arguments[:2]))
 
+
+def inspect(row, machine, command):
+    for path, text in _read_all(machine, row.files[:1]).items():
+        if ADJUSTED not in text:
+            return f"{row.settings[0].key} {path}:adjusted\n"
+    return ""
+
+
+run_unchanged("program_settings.incomplete_rows")
 
 for _row in programs.TABLE:
+    if _row.settings:
+        script(programs.CONFIGURE_VARIABLES + _row.inspect)(functools.partial(inspect, _row))
     script(programs.CONFIGURE_VARIABLES + _row.configure)(functools.partial(configure, _row))
 
 
@@ -69,8 +80,8 @@ def no_links(machine, **arguments):
 
 @on("new")
 def install_relays(machine):
-    for name in programs.RELAY_UNITS:
-        machine.add_unit(f"{name}.service")
+    for row in (programs.POSTFIX, programs.EXIM):
+        machine.add_unit(row.relay[0])
 
 
 @script(programs.STANDBY_VARIABLES + programs.POSTFIX.standby)
@@ -100,6 +111,7 @@ def origin(machine, command):
     return "example.com\n"
 
 
+@script(programs.POSTFIX.reload)
 @script(postfix.TO_MAILDROP)
 @script(postfix.RESTORE_QUEUE)
 @program("postsuper", "maildrop", "hold")

@@ -2,7 +2,7 @@
 """The task `mailha setup`. Begin with session, which reads the phase, and chooses a job:
 
 create a pair       new_pair asks, plan prepares the machines, move migrates the site
-add to a pair       running_pair asks, extend plans
+repair, add to it   running_pair asks, repair and extend plan
 change a setting    change_questions asks, change and watchdog plan
 undo                undo before the migration; undo_pair and dissolve after it
 

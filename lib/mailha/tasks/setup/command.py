@@ -23,9 +23,10 @@ DESCRIPTION = """\
 Make this machine and a second one a cluster that keeps a mail site available.
 Everything except the operating system moves with the mail. The second machine
 needs no mail software: setup installs it, and rehearses a failover before it
-commits. You can run setup again at any time: it resumes unfinished work, and
-adds new services and data. With --change, or with a changed answers file, it
-changes the addresses, BMCs, watchdog or node timeout of a running pair."""
+commits. You can run setup again at any time: it resumes unfinished work,
+repairs what it has set up, and adds new services and data. With --change, or
+with a changed answers file, it changes the addresses, BMCs, watchdog or node
+timeout of a running pair."""
 
 EPILOG = f"""{answers_file.HELP}
 

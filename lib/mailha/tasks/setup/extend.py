@@ -10,6 +10,7 @@ rehearse a failover, so the result is tested with a real switchover.
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Sequence
 
 from mailha.products import programs
 from mailha.products.mariadb.product import PRODUCT as MARIADB
@@ -26,8 +27,8 @@ from mailha.tasks.setup.steps.adoption import Adoption
 from mailha.tasks.setup.steps.retiring import DisableUnits
 
 
-def steps(extension: Extension) -> list[Step]:
-    """Return the steps that extend the pair."""
+def steps(extension: Extension, repairs: Sequence[Step] = ()) -> list[Step]:
+    """Return the steps that extend the pair, with those of mailha.tasks.setup.repair."""
     pair, site_survey = extension.pair, extension.survey
     site, active, new_contents = pair.site, pair.active, pair.site.contents
     is_old_pacemaker = cluster.is_old_pacemaker(active)
@@ -43,7 +44,7 @@ def steps(extension: Extension) -> list[Step]:
         return patch
 
     result = [
-        *standby_steps(pair, site_survey.inventory),
+        *standby_steps(pair, site_survey.inventory, may_renumber=extension.may_renumber),
         *map(corosync.DelayBoot, pair.nodes),
         adoption.ConfigurePrograms(pair, new_programs),
     ]
@@ -75,6 +76,7 @@ def steps(extension: Extension) -> list[Step]:
         ]
     result += [local_mail.RelayLocalMail(node, pair, new_programs) for node in pair.nodes]
     result += [local_mail.SetRelayOrigin(node, active) for node in pair.nodes]
+    result += repairs
     result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
     if extension.converts or unfinished.read(pair.nodes, unfinished.CONVERSION):
         result.append(adoption.SwitchoverTest(pair))

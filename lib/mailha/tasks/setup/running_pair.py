@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The questions of ``mailha setup`` for a running pair: add new services, or convert the pair.
+"""The questions of ``mailha setup`` for a running pair: repair, extend or convert it.
 
 In a pair from an earlier release, only the services with a cluster resource move with the mail.
 After the conversion, the whole site moves: all services, jobs and data. Only a pair that moves its
@@ -8,6 +8,9 @@ whole site has a value in site.contents.group.
 
 from __future__ import annotations
 
+from typing import NamedTuple, Sequence
+
+from mailha.check import safety
 from mailha.check.companions import ONE_NODE_FILE
 from mailha.check.node import parse
 from mailha.check.postfix import find_problems
@@ -15,15 +18,18 @@ from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
+from mailha.findings.finding import NOTE, Finding
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.products.catalog import mail_servers, of_resource
+from mailha.site import watch_settings
 from mailha.site.model import Pair, Site
-from mailha.steps import configuration, runner
+from mailha.steps import config_sync, configuration, runner
 from mailha.steps.standby import standby_changes
+from mailha.steps.step import Step
 from mailha.tasks import preflight, unit
 from mailha.tasks.extension import moves_whole_site, plan_extension
-from mailha.tasks.setup import extend, inventory_screen
+from mailha.tasks.setup import extend, inventory_screen, repair
 from mailha.tasks.setup.other_node import require_unchanged
 from mailha.tasks.setup.steps.postfix import AddPostfix
 
@@ -32,6 +38,41 @@ CONVERT, POSTFIX = "convert", "postfix"
 
 Both default to no, so that an answers file from an earlier release changes nothing.
 """
+
+
+class Work(NamedTuple):
+    """What setup has to do in a running pair.
+
+    extends: True if it must take the inventory again.
+    repairs: the findings that have a row in repair.REPAIRS.
+    """
+
+    extends: bool = False
+    repairs: Sequence[Finding] = ()
+
+
+def find_work(machine: Machine, terminal: Terminal, *, is_whole_site: bool) -> Work:
+    """Run `mailha check`, which needs no root login, and show what it leaves for setup."""
+    report = safety.run_checks(machine, [], login=True)
+    ignored = watch_settings.read(machine)[0].ignored
+    own, others, repairs = [], [], []
+    for finding in report.findings:
+        is_accepted = finding.check in ignored
+        if is_whole_site and finding.kind in repair.REPAIRS and not is_accepted:
+            repairs.append(finding)
+        if finding.kind in repair.EXTENDS or finding in repairs:
+            own.append(finding)
+        elif finding.level != NOTE and not is_accepted:
+            others.append(finding)
+    for heading, texts in (
+        ("This is not as a pair needs it:", [finding.found for finding in own]),
+        ("'mailha check' has the remedy for this:", [finding.found for finding in others]),
+        ("This could not be checked:", report.unknown),
+    ):
+        if texts:
+            terminal.say(heading)
+            terminal.items([("  -", text) for text in texts])
+    return Work(any(finding.kind in repair.EXTENDS for finding in own), repairs)
 
 
 def mail_server_title(configuration_now: Cib) -> str:
@@ -70,13 +111,25 @@ def has_new_overrides(questions: Questions, site: Site) -> bool:
 
 
 def update(
-    machine: Machine, terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool
+    machine: Machine,
+    terminal: Terminal,
+    questions: Questions,
+    pair: Pair,
+    work: Work,
+    *,
+    dry_run: bool,
 ) -> None:
-    """Ask what to do with new services and data, and apply the answers. Raises errors.Failed."""
+    """Repair the pair, and add its new services and data. Raises errors.Failed."""
     running = Cluster(pair.active).configuration()
-    if moves_whole_site(running, pair.site) or offer_conversion(terminal, questions, pair.site):
+    if not work.extends:
+        steps = [*repair.steps(pair, work.repairs), config_sync.PushConfiguration(pair)]
+        if _confirm(terminal, questions, steps, dry_run):
+            with unit.reserved(machine, "setup"):
+                require_unchanged(pair)
+                runner.run(steps, terminal.line)
+    elif moves_whole_site(running, pair.site) or offer_conversion(terminal, questions, pair.site):
         try:
-            _extend(machine, terminal, questions, pair, dry_run)
+            _extend(machine, terminal, questions, pair, work, dry_run)
         finally:
             questions.forget(inventory_screen.MACHINE)
         questions.forget(CONVERT)
@@ -84,8 +137,26 @@ def update(
         _offer_postfix(machine, terminal, questions, pair, dry_run)
 
 
+def _confirm(
+    terminal: Terminal, questions: Questions, steps: Sequence[Step], dry_run: bool
+) -> bool:
+    """Show the steps, and return False in a dry run. Raises errors.Failed if they are declined."""
+    runner.show(steps, terminal.line)
+    if dry_run:
+        terminal.say("Nothing was changed.")
+    elif not questions.agree("load", "apply the pending steps"):
+        questions.forget(CONVERT)
+        raise errors.Failed("nothing was changed", remedy="run 'mailha setup' again to continue")
+    return not dry_run
+
+
 def _extend(
-    machine: Machine, terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool
+    machine: Machine,
+    terminal: Terminal,
+    questions: Questions,
+    pair: Pair,
+    work: Work,
+    dry_run: bool,
 ) -> None:
     extension = plan_extension(pair)
     is_new = inventory_screen.show(
@@ -104,18 +175,13 @@ def _extend(
     planned, inventory = extension.pair, extension.survey.inventory
     inventory_screen.show_own_files(terminal, configuration.exclude_node_specific_files(planned))
     preflight.require_no_fixed_address(planned, inventory)
-    changes = standby_changes(planned, inventory)
+    changes = standby_changes(planned, inventory, may_renumber=extension.may_renumber)
     if changes:
         terminal.say(f"On {pair.standby.name}:")
         terminal.items(changes)
-    steps = extend.steps(extension)
-    runner.show(steps, terminal.line)
-    if dry_run:
-        terminal.say("Nothing was changed.")
+    steps = extend.steps(extension, repair.steps(planned, work.repairs))
+    if not _confirm(terminal, questions, steps, dry_run):
         return
-    if not questions.agree("load", "apply the pending steps"):
-        questions.forget(CONVERT)
-        raise errors.Failed("nothing was changed", remedy="run 'mailha setup' again to continue")
     with unit.reserved(machine, "setup"):
         require_unchanged(pair)
         if not questions.is_unattended:

@@ -12,20 +12,18 @@ import os
 import signal
 from typing import Sequence
 
-from mailha.check import safety
-from mailha.check.companions import BY_SETUP
+from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.console.questions import Questions, load
 from mailha.console.terminal import Terminal
-from mailha.findings.catalog import NOT_COMPARED
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.keys import public_key, remove_keys
 from mailha.pair.node import Node, local
 from mailha.pair.paths import DIRECTORY
+from mailha.services import contents
 from mailha.site import model
 from mailha.steps.interruptions import SIGNALS
-from mailha.steps.local_mail import SetRelayOrigin
 from mailha.steps.step import Step
 from mailha.sync import peers
 from mailha.tasks import preflight, task, unfinished, unit
@@ -45,6 +43,7 @@ from mailha.tasks.setup import (
 from mailha.tasks.setup.new_pair import NewPairSetup
 from mailha.tasks.setup.other_node import OtherNodeLogin, peer_address, read_pair
 from mailha.tasks.setup.phase import Phase, migrating_nodes, read_phase
+from mailha.tasks.setup.running_pair import Work
 from mailha.tasks.setup.steps import kept
 from mailha.tasks.setup.undo import undo
 
@@ -122,7 +121,6 @@ class Setup:
         self._debug = debug
         self._here = local(machine)
         self._is_undoing = False
-        self._converts = False
         self._recipient_step: Step | None = None
         self._changes = change_questions.ChangeQuestions(machine, terminal, questions)
         self._new_pair = NewPairSetup(machine, terminal, questions)
@@ -263,21 +261,22 @@ class Setup:
             return
         # At a terminal, a run that changes a setting does nothing else.
         is_only_change = is_change and is_at_terminal
-        if is_only_change:
-            has_work = False
-        elif phase is Phase.UPDATING:
-            has_work = True
-        else:
-            site = self._introduce()
-            has_work = site is not None and self._has_work(site)
-        if not (has_work or is_change or self._has_new_alert_settings()):
+        work = Work() if is_only_change else self._find_work(phase)
+        if not (any(work) or is_change or self._has_new_alert_settings()):
+            self._say("Setup has nothing to add or to repair.")
             return
         knows_peer = is_change or peers.peers(self._machine)
         nodes = self._both_nodes(self.login.peer() if knows_peer else self.login.ask())
         if read_phase(self._machine, nodes) is Phase.MIGRATING:
             self._follow_migration(nodes)
-        else:
-            self._update(nodes, has_work=has_work, is_only_change=is_only_change)
+            return
+        if phase is Phase.UPDATING and work.extends:  # only now is it known that no migration runs
+            is_whole_site = self._machine.files.exists(contents.FILE)
+            work = running_pair.find_work(
+                self._machine, self._terminal, is_whole_site=is_whole_site
+            )
+            work = work._replace(extends=True)
+        self._update(nodes, work, is_only_change=is_only_change)
 
     def _has_new_alert_settings(self) -> bool:
         return alert_questions.needs_update(
@@ -306,7 +305,7 @@ class Setup:
         if step:
             comparison.apply(self._terminal, self._questions, step, dry_run=self._dry_run)
 
-    def _update(self, nodes: Sequence[Node], *, has_work: bool, is_only_change: bool) -> None:
+    def _update(self, nodes: Sequence[Node], work: Work, *, is_only_change: bool) -> None:
         """Apply the changes, and add new services and data. Raises errors.Failed."""
         is_changed = self._changes.apply(
             read_pair(nodes), dry_run=self._dry_run, when_accepted=self._set_recipient
@@ -314,15 +313,17 @@ class Setup:
         # After a change at the terminal, mailha-task.service has already removed setup's SSH key
         # from the other node, so nothing more can be done in this run.
         if self._questions.is_unattended or not is_changed:
-            if not self._dry_run:
+            # Only an extension can leave work that no check finds.
+            if not self._dry_run and (work.extends or not work.repairs):
                 public_key(self._machine)  # creates the SSH key, which begins Phase.UPDATING
             self._set_recipient()
-            if has_work:
+            if any(work):
                 running_pair.update(
                     self._machine,
                     self._terminal,
                     self._questions,
                     read_pair(nodes),
+                    work,
                     dry_run=self._dry_run,
                 )
             if not is_only_change:
@@ -331,12 +332,31 @@ class Setup:
                 )
             if not self._dry_run and not change.read(self._machine):
                 remove_keys(nodes)
-        if is_changed:
+        if is_changed or (work.repairs and not work.extends and not self._dry_run):
             task.show_final_status(self._machine, self._terminal)
 
-    def _introduce(self) -> model.Site | None:
-        """Describe the pair, and offer its conversion. Return None if setup cannot change it."""
+    def _find_work(self, phase: Phase) -> Work:
+        """Describe the pair, and return what it needs."""
         running = Cluster(self._here).configuration()
+        if phase is Phase.UPDATING:
+            self._say("An earlier run of setup has not finished; this run continues it.")
+            return Work(extends=True)
+        site = self._introduce(running)
+        if site is None:
+            return Work()
+        is_whole_site = moves_whole_site(running, site)
+        if not is_whole_site and running_pair.offer_conversion(
+            self._terminal, self._questions, site
+        ):
+            return Work(extends=True)
+        work = running_pair.find_work(self._machine, self._terminal, is_whole_site=is_whole_site)
+        is_untested = unfinished.read([self._here], unfinished.CONVERSION)
+        if is_untested or running_pair.has_new_overrides(self._questions, site):
+            return work._replace(extends=True)
+        return work
+
+    def _introduce(self, running: Cib) -> model.Site | None:
+        """Describe the pair. Return None if setup cannot change it."""
         self._say(
             f"{running_pair.mail_server_title(running)} is set up in this cluster. 'mailha "
             "check' shows whether it is safe, and 'mailha drill' tests a failover."
@@ -348,21 +368,4 @@ class Setup:
             return None
         if not self._questions.is_unattended:
             self._say(change_questions.CHANGE_HINT)
-        if not moves_whole_site(running, site):
-            self._converts = running_pair.offer_conversion(self._terminal, self._questions, site)
         return site
-
-    def _has_work(self, site: model.Site) -> bool:
-        """Return True if a running pair needs anything from setup. This needs no root login."""
-        running = Cluster(self._here).configuration()
-        if self._converts or unfinished.read([self._here], unfinished.CONVERSION):
-            return True
-        # If the whole site moves, both nodes have the same /etc/postfix, so checking one is enough.
-        if moves_whole_site(running, site) and not SetRelayOrigin(self._here, self._here).done():
-            return True
-        # NOT_COMPARED means that the check could not log in to the other node. That counts as work,
-        # because setup enables this login.
-        for finding in safety.run_checks(self._machine, [], login=True).findings:
-            if finding.remedy == BY_SETUP or finding.kind is NOT_COMPARED:
-                return True
-        return running_pair.has_new_overrides(self._questions, site)

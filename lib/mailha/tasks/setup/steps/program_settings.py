@@ -9,11 +9,15 @@ from __future__ import annotations
 import itertools
 from typing import Sequence
 
+from mailha.node.machine import Machine
+from mailha.pair.calls import remote
+from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products import programs
 from mailha.products.programs import Program
-from mailha.site import senders
+from mailha.services import contents
+from mailha.site import senders, settings
 from mailha.site.model import Pair
 from mailha.steps import corosync, units
 from mailha.steps.configuration import SCAN_TIMEOUT
@@ -30,15 +34,18 @@ def fixed_addresses(pair: Pair) -> list[str]:
     return [address for address in addresses if address not in pair.site.ips]
 
 
-def configure(pair: Pair, rows: Sequence[Program]) -> str:
-    """Apply the given rows of the program table on the active node; return their warnings."""
-    arguments = (pair.site.ip, " ".join(fixed_addresses(pair)))
+def configure(pair: Pair, rows: Sequence[Program], first: str = "") -> str:
+    """Apply the given rows of the program table on the active node; return their warnings.
+
+    first: see programs.CONFIGURE_VARIABLES.
+    """
+    arguments = (pair.site.ip, " ".join(fixed_addresses(pair)), pair.site.contents.address6, first)
     warnings: list[str] = []
     if programs.POSTFIX in rows or programs.EXIM in rows:
         warnings += pair.active.call(senders.remarks_before_binding, sources=[pair.site.ip])
     with edited_files.preserved(pair.active, files_of(rows)):
         for row in rows:
-            if row.configure:
+            if row.settings or row.end:
                 script = programs.CONFIGURE_VARIABLES + row.configure
                 warnings.append(pair.active.run_editor(script, *arguments, timeout=SCAN_TIMEOUT))
     return "\n".join(filter(None, warnings))
@@ -65,6 +72,49 @@ class Configure(Uncommitted):
         units.record_running(self.node, self.site.contents)
         self.node.call(edited_files.save, patterns=files_of(rows))
         return configure(self.pair, rows)
+
+
+@remote("program_settings.incomplete_rows")
+def _incomplete_rows(machine: Machine) -> list[int]:
+    """Return the position in programs.TABLE of each program that lacks a setting."""
+    site = contents.read(machine)
+    return [
+        programs.TABLE.index(row)
+        for row in programs.rows_for_site(site)
+        if settings.find_missing(machine, site, row)
+    ]
+
+
+class RestoreSettings(Step):
+    """In a running pair, apply the settings that are missing."""
+
+    title = "restore the settings that a pair needs, and reload their programs"
+    interruptible = False
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._pair = pair
+
+    def done(self) -> bool:
+        """Return True if no setting is missing."""
+        return not self.node.call(_incomplete_rows)
+
+    def apply(self) -> str:
+        """Back up the files, change them, and reload."""
+        rows = [programs.TABLE[position] for position in self.node.call(_incomplete_rows)]
+        back_up(self.node, rows)
+        warnings = configure(self._pair, rows, self._first_node())
+        for script in dict.fromkeys(row.reload for row in rows if row.reload):
+            self.node.script(script)
+        return warnings
+
+    def _first_node(self) -> str:
+        """Return the short name of the node on which the site began; "" if that is unknown."""
+        running, site = Cluster(self.node).configuration(), self._pair.site
+        for name in site.nodes:
+            if running.by_id(f"{site.contents.group}_prefers_{name}") is not None:
+                return name.partition(".")[0]
+        return ""
 
 
 def restore(node: Node) -> None:

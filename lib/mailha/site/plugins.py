@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The packages that the site's servers use, but that have no unit and no file in /etc.
+
+An administrator's tool, such as htop, is not among them.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from typing import Collection, Sequence
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.site import units
+from mailha.site.packages import SITE, PackageDatabase, matcher
+from mailha.site.units import InventoryUnit
+
+_is_login_module = matcher(["libsasl2-modules*", "cyrus-sasl-*"])
+_is_unused = matcher(["*-doc", "*-docs", "*-dev", "*-devel", "*-dbg*", "*-debug*", "*-examples"])
+
+
+def find(machine: Machine, database: PackageDatabase, site: Sequence[InventoryUnit]) -> list[str]:
+    """Return the packages that are named after a server, or from which it has loaded a library."""
+    servers = [unit for unit in site if unit.listens]
+    # The names matter because a server such as Postfix loads a plugin only while it needs it.
+    programs = {_stem(unit.family.partition("-")[0]) for unit in servers if unit.source}
+    names = set()
+    for name in database.packages:
+        if _stem(name.partition("-")[0]) in programs or _is_login_module(name):
+            names.add(name)
+    for path in _loaded_files(machine, {unit.name for unit in servers}):
+        names.update(database.owners.get(database.canonical(path), ()))
+    plain = {name.partition(":")[0] for name in names if database.packages[name].kind == SITE}
+    return sorted(name for name in plain if not _is_unused(name))
+
+
+def _stem(word: str) -> str:
+    """Return "php" for "php8.2". A library keeps its name: an upgrade may have left it behind."""
+    return word.rstrip("0123456789.")
+
+
+def _loaded_files(machine: Machine, unit_names: Collection[str]) -> set[str]:
+    """Return the files that the units have mapped, by one process of each program."""
+    seen, paths = set(), set()
+    for pid, unit in units.processes(machine):
+        if unit not in unit_names:
+            continue
+        with suppress(OSError, errors.Failed):  # the process has ended
+            program = (unit, os.readlink(f"{machine.root}/proc/{pid}/exe"))
+            if program not in seen:
+                seen.add(program)
+                maps = os.fsdecode(machine.files.read(f"/proc/{pid}/maps"))
+                paths.update(re.findall(r"(?m) r-xp [^/\n]*(/\S+)", maps))
+    return paths
