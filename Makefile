@@ -81,13 +81,14 @@ install:
 	    $(PYTHON) -m compileall -q -f -d $(LIBDIR) $(DESTDIR)$(LIBDIR); fi
 	@[ -n "$(DESTDIR)" ] || echo "mailha is installed. For a new cluster, install it on both machines and run 'mailha setup' on one."
 
+install-prove: DOCDIR = $(PREFIX)/share/doc/pacemaker-prove
 install-prove:
 	$(INSTALL) -D -m 0755 standalone/pacemaker-prove $(DESTDIR)$(PREFIX)/bin/pacemaker-prove
 	ln -sf pacemaker-prove $(DESTDIR)$(PREFIX)/bin/pacemaker-why
 	for module in $(proving); do \
 	    $(INSTALL) -D -m 0644 lib/$$module $(DESTDIR)$(PROVEDIR)/$$module || exit 1; done
-	$(INSTALL) -D -m 0644 docs/prove.md $(DESTDIR)$(PREFIX)/share/doc/pacemaker-prove/README.md
-	$(INSTALL) -m 0644 docs/why.md $(DESTDIR)$(PREFIX)/share/doc/pacemaker-prove
+	$(INSTALL) -D -m 0644 docs/prove.md $(DESTDIR)$(DOCDIR)/README.md
+	$(INSTALL) -m 0644 docs/why.md $(DESTDIR)$(DOCDIR)
 	$(INSTALL) -d $(DESTDIR)$(MANDIR)/man8
 	$(PYTHON) -I man/generate $(DESTDIR)$(MANDIR)/.pages
 	for name in prove why; do \

@@ -4,6 +4,8 @@
 %{!?_unitdir: %global _unitdir /usr/lib/systemd/system}
 %{!?__python3: %global __python3 /usr/bin/python3}
 %global ocf %{_prefix}/lib/ocf
+# Messages and manual pages name this directory. SUSE has its documents elsewhere, and gets links.
+%global named_docdir %{_datadir}/doc
 # The agents need the exact options in their shebang lines, so rpmbuild must not rewrite them.
 %undefine __brp_mangle_shebangs
 
@@ -83,7 +85,13 @@ make install DESTDIR=%{buildroot} PREFIX=%{_prefix} SBINDIR=%{_sbindir} MANDIR=%
 
 make install-cockpit DESTDIR=%{buildroot} PREFIX=%{_prefix}
 
-make install-prove DESTDIR=%{buildroot} PREFIX=%{_prefix} MANDIR=%{_mandir} PYTHON=%{__python3}
+make install-prove DESTDIR=%{buildroot} PREFIX=%{_prefix} MANDIR=%{_mandir} \
+    DOCDIR=%{_docdir}/pacemaker-prove PYTHON=%{__python3}
+
+%if "%{_docdir}" != "%{named_docdir}"
+mkdir -p %{buildroot}%{named_docdir}
+ln -sr %{buildroot}%{_docdir}/%{name} %{buildroot}%{_docdir}/pacemaker-prove %{buildroot}%{named_docdir}
+%endif
 
 %preun
 # $1 is 0 for a removal, and 1 for an upgrade. An upgrade needs no action.
@@ -99,6 +107,9 @@ fi
 %files
 %license LICENSE
 %{_docdir}/%{name}
+%if "%{_docdir}" != "%{named_docdir}"
+%{named_docdir}/%{name}
+%endif
 %{ocf}/resource.d/mailha
 %{ocf}/lib/mailha
 %{_sbindir}/fence_bmc_redfish
@@ -128,6 +139,9 @@ fi
 %files -n pacemaker-prove
 %license LICENSE
 %{_docdir}/pacemaker-prove
+%if "%{_docdir}" != "%{named_docdir}"
+%{named_docdir}/pacemaker-prove
+%endif
 %{_bindir}/pacemaker-prove
 %{_bindir}/pacemaker-why
 %{_datadir}/pacemaker-prove

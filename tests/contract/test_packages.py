@@ -232,6 +232,17 @@ def test_rpm_uses_directory_macros(machine: BareSandbox) -> None:
                    f"[ -e {root}/usr/man/man8/mailha.8 ]; [ ! -e {root}/usr/sbin ]")
 
 
+@pytest.mark.release
+def test_rpm_builds_with_the_document_directory_of_suse(machine: BareSandbox, rpm: str) -> None:
+    """The paths that messages and manual pages name must exist there too."""
+    shell(machine, f"""
+        rpmbuild --nodeps -bb -D '_defaultdocdir /usr/share/doc/packages' -D '_rpmdir /tmp/suse' \
+            /usr/src/mailha-{VERSION}/rpm/mailha.spec
+        cd /tmp/suse; for file in noarch/*; do rpm2cpio $file | cpio --quiet -id; done
+        for directory in usr/share/doc usr/share/doc/packages; do
+            ls $directory/mailha/docs/setup.md $directory/pacemaker-prove/why.md; done""")
+
+
 def test_packaged_documents_have_no_broken_links(machine: BareSandbox,
                                                  deb: str, rpm: str) -> None:
     """Debian compresses large documents by default, which breaks the links to them."""
