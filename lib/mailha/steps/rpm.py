@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Minimal dnf and zypper support for steps/packages.py. Only apt is tested on real machines.
+"""Minimal dnf and zypper support for steps/packages.py. Both are tested only on Debian.
 
 Unlike with apt, no precautions are needed: rpm packages do not start their services, and neither
 tool removes a package unless asked to.
@@ -59,18 +59,24 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
     """Raise errors.Failed unless the packages can be installed."""
     tool = manager(machine)
     directory, cache = SCRATCH + _REPOSITORIES[tool], f"{SCRATCH}/cache"
-    changes = rpm_repositories.missing(machine, files)
+    planned = {**rpm_repositories.read(machine, files), **rpm_repositories.missing(machine, files)}
     if tool == "dnf":
         # dnf reads the module streams only from /etc, so the simulation sees those of all streams.
-        command = _command(tool, requests, "--assumeno", f"--setopt=reposdir={directory}",
-                           f"--setopt=cachedir={cache}", "--setopt=*.module_hotfixes=1",
-                           f"--setopt=varsdir={SCRATCH}/etc/yum/vars,{SCRATCH}/etc/dnf/vars")
+        options = [f"--setopt=reposdir={directory}", f"--setopt=cachedir={cache}",
+                   "--setopt=*.module_hotfixes=1",
+                   f"--setopt=varsdir={SCRATCH}/etc/yum/vars,{SCRATCH}/etc/dnf/vars"]
+        command = _command(tool, requests, "--assumeno", *options)
     else:
         command = _command(tool, requests, "--reposd-dir", directory, "--cache-dir", cache)
         command.insert(command.index("install") + 1, "--dry-run")
     _make_directory(machine)
     try:
-        repository_files.write(machine, {**repositories(machine), **changes}, SCRATCH)
+        repository_files.write(machine, rpm_repositories.with_keys_below(SCRATCH, planned), SCRATCH)
+        if tool == "dnf":
+            # The cache needs the key of each signed repository, whose import --assumeno declines.
+            # The simulation reports any error.
+            machine.children.run(["dnf", "--assumeyes", *options, "makecache"], timeout=TIMEOUT,
+                                 accept=range(256))
         result = machine.children.run(command, timeout=TIMEOUT, accept=range(256))
     finally:
         shutil.rmtree(machine.root + SCRATCH, ignore_errors=True)

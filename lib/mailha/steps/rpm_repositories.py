@@ -7,8 +7,10 @@ mirrors and variables. Files have the form that steps/repositories.py describes.
 
 from __future__ import annotations
 
+import glob
+import os
 import re
-from typing import Any, Iterator
+from typing import Any, Iterable, Iterator
 
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -21,13 +23,32 @@ _FILES = ("/etc/pki/rpm-gpg/*", "/etc/dnf/vars/*", "/etc/yum/vars/*", "/etc/zypp
 _SECTION = re.compile(r"(?ms)^\[([^\]\n]+)\].*?(?=^\[|\Z)")
 _DISABLED = re.compile(r"(?mi)^(enabled[ \t]*=[ \t]*)(0|no|false|off)\b")
 _STREAM = re.compile(r"(?m)^stream[ \t]*=[ \t]*(\S+)")
+_KEYS = re.compile(r"(?m)^gpgkey[ \t]*=.*(?:\n[ \t]+.*)*")
+_LOCAL_URL = re.compile(r"\bfile:/*(/[^\s,]+)")
+_VARIABLE = re.compile(r"\$(\w+|\{.*?\})")
 _SUBSCRIPTION = re.compile(r"/etc/pki/entitlement/|[?&]credentials=")
 """Such an entry works only with the registration of its own machine."""
 
 
-def read(machine: Machine) -> dict[str, Any]:
-    """Return the repositories, services, keys, variables, module streams and locks."""
-    return repositories.read(machine, _FILES)
+def read(machine: Machine, more: Iterable[str] = ()) -> dict[str, Any]:
+    """Return the repositories, services, keys, variables, module streams and locks.
+
+    more: other paths to read if they exist.
+    """
+    files = repositories.read(machine, [*_FILES, *map(glob.escape, more)])
+    keys = []
+    for _, _, text in _sections(files):
+        for path in _LOCAL_URL.findall(" ".join(_KEYS.findall(text))):
+            keys.append(_VARIABLE.sub("*", glob.escape(os.path.normpath(path))))
+    return {**repositories.read(machine, keys), **files}
+
+
+def with_keys_below(directory: str, files: dict[str, Any]) -> dict[str, Any]:
+    """Return the files with repositories that look for their local keys below a directory."""
+    def redirected(setting: re.Match[str]) -> str:
+        return _LOCAL_URL.sub(rf"file://{directory}\1", setting[0])
+
+    return {path: [mode, _KEYS.sub(redirected, text)] for path, (mode, text) in files.items()}
 
 
 def _sections(files: dict[str, Any]) -> Iterator[tuple[str, str, str]]:
@@ -42,7 +63,7 @@ def missing(machine: Machine, files: dict[str, Any]) -> dict[str, Any]:
 
     files: the result of read() on the source.
     """
-    local = read(machine)
+    local = read(machine, files)
     changes = {}
     for path, (mode, text) in files.items():
         own = local.get(path, [mode, ""])[1]
