@@ -494,3 +494,29 @@ def test_check_takes_no_inventory_if_the_site_is_not_running(active, lacks):
     active.run("sogo")
     (active.root / lacks[1:]).unlink()
     assert findings(active) == []
+
+
+RHEL = """
+    filesystem:/var/empty filesystem:/var/ftp filesystem:/var/lib/misc filesystem:/var/spool/lpd
+    libsemanage:/var/lib/selinux krb5-libs:/var/kerberos krb5-libs:/var/kerberos/krb5
+    authselect-libs:/var/lib/authselect dracut:/var/lib/initramfs sssd-common:/var/lib/sss
+    tpm2-tss:/var/lib/tpm2-tss unbound-libs:/var/lib/unbound kexec-tools:/var/lib/kdump
+    dnf-data:/var/lib/dnf fprintd:/var/lib/fprint subscription-manager:/var/spool/rhsm/debug"""
+SUSE = """
+    ca-certificates:/var/lib/ca-certificates libzypp:/var/lib/zypp yast2:/var/lib/YaST2
+    hwinfo:/var/lib/hardware system-user-nobody:/var/lib/nobody wicked:/var/lib/wicked
+    update-alternatives:/var/lib/alternatives yast2-installation:/var/lib/autoinstall/cache"""
+
+
+@pytest.mark.parametrize("system", [RHEL, SUSE], ids=["RHEL", "SUSE"])
+def test_directories_of_an_rpm_system_stay(server, system):
+    (server.root / "var/lib/dpkg/status").unlink()
+    listing = ""
+    for entry in (*system.split(), "filesystem:/var/lib/misc", "redis:/var/lib/redis/db",
+                  "krb5-server:/var/kerberos/krb5kdc"):
+        name, directory = entry.split(":")
+        server.put(f"{directory}/")
+        listing += f"{name}\t{name}-1-1.src.rpm\t0:1-1\t0\n{directory}\n\f"
+    server.machine.children.answer(["rpm"], stdout=listing.encode())
+    server.units.clear()
+    assert server.inventory().directories == ["/var/kerberos/krb5kdc", "/var/lib/redis"]

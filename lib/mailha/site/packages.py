@@ -70,6 +70,19 @@ _BASE = """
 """.split()
 """Patterns for the rest of the operating system, in addition to dpkg's essential packages."""
 
+_RPM_ESSENTIAL = """
+    basesystem bash coreutils* rootfiles aaa_base* permissions* compat-usermerge* fillup
+    ca-certificates* p11-kit* crypto-policies* krb5-libs unbound-libs unbound-anchor
+    libselinux* libsemanage* libsepol* *-policycoreutils restorecond mcstrans setroubleshoot*
+    fapolicyd* tpm2* trousers keylime* fprintd* psacct acct kpatch* libstoragemgmt* stratisd vdo
+    libdnf* leapp* rhc rhc-* rhn* *-cloud-what sos abrt* pcp pcp-* update-alternatives
+    yast2* autoyast2* hwinfo snapper* libsnapper* suseconnect* suse-module-tools supportutils*
+    sysconfig* issue-generator purge-kernels* rollback-helper transactional-update* rebootmgr
+    health-checker system-user-nobody system-user-root system-user-daemon system-user-lp
+    system-user-man system-user-tss
+""".split()
+"""Patterns for the names of more packages of the kind BASE. Unlike dpkg, rpm does not mark them."""
+
 _DOCKER = ("docker*", "containerd*", "runc")
 """Patterns for packages that are of the kind MACHINE, unless Docker is the mail server."""
 
@@ -96,6 +109,7 @@ def matcher(patterns: Iterable[str]) -> Callable[[str], object]:
 
 
 _is_machine, _is_base, is_docker = matcher([*_MACHINE, *_DOCKER]), matcher(_BASE), matcher(_DOCKER)
+_is_rpm_essential = matcher(_RPM_ESSENTIAL)
 
 
 class Package(NamedTuple):
@@ -146,6 +160,11 @@ class PackageDatabase:
     def kinds(self, path: str) -> set[str]:
         """Return the kinds of the packages that own a path; none if no package does."""
         return {self.packages[name].kind for name in self.owners.get(path, ())}
+
+    def kinds_below(self, directory: str) -> set[str]:
+        """Return the kinds of the packages that own a path below a directory."""
+        prefix = f"{directory}/"
+        return set().union(*(self.kinds(path) for path in self.owners if path.startswith(prefix)))
 
     def owner(self, path: str) -> Package | None:
         """Return the first package that owns a path."""
@@ -216,8 +235,8 @@ class PackageDatabase:
             name, source, version, installed = head.split("\t")
             source = source.rsplit("-", 2)[0]
             if name != "gpg-pubkey":
-                self._add(Package(name, source, version, kind_of(name, source), float(installed)),
-                          paths)
+                kind = kind_of(name, source, essential=bool(_is_rpm_essential(name.lower())))
+                self._add(Package(name, source, version, kind, float(installed)), paths)
 
     def _add(self, package: Package, paths: Iterable[str]) -> None:
         self.packages[package.name] = package

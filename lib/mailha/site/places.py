@@ -19,14 +19,22 @@ from mailha.node.machine import Machine
 from mailha.node.mounts import Mount, is_at_or_below
 from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
 
-PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /opt /mnt /media".split())
+PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /var/kerberos /opt /mnt "
+                    "/media".split())
 """Each directory in one of these either moves or belongs to the machine."""
 
 ALWAYS_MOVING = frozenset("/home /srv /var/www /var/mail /var/spool/mail /var/local "
                           "/var/opt".split())
 """These directories move even if they are empty, so that files created there later also move."""
 
-_is_ignored = matcher("""
+SYSTEM_DIRECTORIES = """
+    /var/lib/selinux /var/lib/sepolgen /var/lib/setroubleshoot /var/lib/fapolicyd
+    /var/lib/ca-certificates /var/lib/sss /var/lib/tpm2-tss /var/lib/kpatch /var/lib/rhsm
+    /var/lib/zypp /var/lib/YaST2 /var/lib/autoinstall /var/lib/hardware /var/lib/alternatives
+""".split()
+"""These never move, whichever package owns them. Setup returns one that release 1.1 has moved."""
+
+_is_ignored = matcher(SYSTEM_DIRECTORIES + """
     /proc /sys /dev /run /tmp /boot /efi /etc /root /snap /cdrom /media/cdrom* /media/floppy*
     /bin /sbin /lib /lib32 /lib64 /libx32 /*.usr-is-merged /vmlinuz* /initrd.img* /.* /afs
     */lost+found *.before-mailha */.updated */__pycache__ *.pyc *.cache *.dpkg-*
@@ -154,7 +162,11 @@ class SitePaths:
             return kinds <= {SITE}
         name = os.path.basename(path)
         package = self._database.packages.get(name)
-        return (package.kind if package else kind_of(name, name)) == SITE
+        if (package.kind if package else kind_of(name, name)) != SITE:
+            return False
+        # Unlike a Debian package, an RPM need not own the directories of its files.
+        below = self._database.kinds_below(path)
+        return not below or SITE in below
 
     def _is_service_directory(self, path: str, status: os.stat_result) -> bool:
         """Return True for an unpackaged directory of the site that a non-root account owns."""
