@@ -129,6 +129,26 @@ def test_mail_server_runs_again_after_a_directory_with_messages_has_moved():
 
 
 @pytest.mark.extended
+def test_directory_of_the_system_returns_from_the_mail_disk():
+    store, source = "/var/lib/selinux", "/var/lib/mailha-disk/var/lib/selinux"
+
+    def with_moved_store():
+        pair = serving_pair(recipient="")
+        listed = pair.site.contents._replace(mounts={**pair.site.contents.mounts, store: source})
+        for machine in (pair.alice, pair.bob):
+            machine.write(contents.FILE, listed.to_json())
+        pair.alice.write(f"{source}/policy", "rules")
+        pair.alice.mount(store)
+        pair.alice.facts["site"] = SiteFacts(of_system=[store])
+        return pair
+
+    for pair in set_up(with_moved_store, "load: yes"):
+        for machine in (pair.alice, pair.bob):
+            assert machine.read(f"{store}/policy") == "rules"
+            assert contents.read(machine).mounts == pair.site.contents.mounts
+
+
+@pytest.mark.extended
 def test_earlier_pair_is_converted_and_tested_with_a_switchover():
     for pair in set_up(of_an_earlier_release, "convert: yes"):
         assert pair.applied.count("SwitchoverTest") == 1

@@ -10,8 +10,9 @@ from fnmatch import fnmatch
 from itertools import chain
 from typing import Callable, Iterable
 
-from mailha.check import (certificates, companions, config_sync, local_mail, logins, mailboxes,
-                          next_start, ports, sbd, settings, site, watch_settings)
+from mailha.check import (certificates, companions, config_sync, firewalld, local_mail, logins,
+                          mailboxes, next_start, ports, sbd, selinux, settings, site,
+                          watch_settings)
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, Passwords, UnitFacts,
                                local_disks)
@@ -67,6 +68,8 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
         lambda: facts.dangers.extend(settings.collect(machine, cib, products)),
         lambda: _add_logins(machine, cib, products, facts),
         lambda: facts.boot_cycle.extend(boot_order.cycle(machine)),
+        lambda: facts.temporary_rules.extend(firewalld.temporary_rules(machine)),
+        lambda: _add_selinux(machine, facts),
         lambda: _add_watch_settings(machine, facts),
         lambda: _add_sbd(machine, facts)]
     if cib is not None:
@@ -109,6 +112,10 @@ def _run_collectors(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
 def _add_watch_settings(machine: Machine, facts: Facts) -> None:
     """Add the facts about mailha-watch.timer, including any settings that cannot work."""
     facts.watch = watch_settings.collect(machine)
+
+
+def _add_selinux(machine: Machine, facts: Facts) -> None:
+    facts.selinux = selinux.collect(machine)
 
 
 def _add_sbd(machine: Machine, facts: Facts) -> None:

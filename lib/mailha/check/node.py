@@ -18,6 +18,7 @@ from mailha.check.needs.facts import NeedsFacts
 from mailha.check.next_start import StartProblem
 from mailha.check.ports import PortFacts
 from mailha.check.sbd import SbdFacts
+from mailha.check.selinux import SelinuxFacts
 from mailha.check.site import SiteFacts
 from mailha.check.watch_settings import WatchFacts
 from mailha.cluster import disks
@@ -112,6 +113,8 @@ class Facts:
     sbd: the facts about sbd; None if the release does not report them.
     needs: see mailha.check.needs; None if the release does not report them.
     next_start: see mailha.check.next_start.
+    temporary_rules: see mailha.check.firewalld.
+    selinux: see mailha.check.selinux.
     sync, outdated: see mailha.check.config_sync.
     unknown: the checks that could not be done.
     """
@@ -139,6 +142,8 @@ class Facts:
     logins: Logins = field(default_factory=Logins)
     site: SiteFacts = field(default_factory=SiteFacts)
     ports: PortFacts = field(default_factory=PortFacts)
+    temporary_rules: list[str] = field(default_factory=list)
+    selinux: SelinuxFacts = field(default_factory=SelinuxFacts)
     old_addresses: dict[str, str] = field(default_factory=dict)
     boot_addresses: dict[str, str] = field(default_factory=dict)
     boot_delay: bool | None = None
@@ -195,6 +200,8 @@ def parse(document: str) -> Facts:
             logins=Logins(**_known_fields(Logins, data.get("logins", {}))),
             site=SiteFacts(**_known_fields(SiteFacts, data.get("site", {}))),
             ports=PortFacts(**_known_fields(PortFacts, data.get("ports", {}))),
+            temporary_rules=list(data.get("temporary_rules", [])),
+            selinux=documents.load(SelinuxFacts, data.get("selinux", {})),
             old_addresses=dict(data.get("old_addresses", {})),
             boot_addresses=dict(data.get("boot_addresses", {})),
             boot_cycle=list(data.get("boot_cycle", [])),

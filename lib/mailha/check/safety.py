@@ -8,8 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 import mailha
-from mailha.check import (addresses, cluster, config_sync, disks, fencing, flow, mailboxes, nodes,
-                          ports, power, reboot, routed, services, space, watchdog)
+from mailha.check import (addresses, cluster, config_sync, disks, fencing, firewalld, flow,
+                          mailboxes, nodes, ports, power, reboot, routed, selinux, services, space,
+                          watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.collecting import collect, collect_quickly, read_text
 from mailha.check.node import Facts, parse
@@ -233,6 +234,10 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                        *ports.find_problems({node: facts.ports
                                              for node, facts in situation.facts.items()},
                                             nodes.active_nodes(situation)),
+                       *firewalld.find_problems({node: facts.temporary_rules
+                                                 for node, facts in situation.facts.items()}),
+                       *selinux.find_problems({node: facts.selinux
+                                               for node, facts in situation.facts.items()}),
                        *power.find_problems(situation.power, situation.here, situation.status),
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
                        *mailboxes.find_problems({node: facts.mailboxes

@@ -30,6 +30,7 @@ from mailha.services import contents, records
 from mailha.services.contents import MOUNTS_AGENT, SERVICES, Contents
 from mailha.site import messages, originals, settings, survey, unit_guards, units
 from mailha.site.docker import engine, limits
+from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.sync import node_identity, pause
 
 MAX_LATE_FILES = 3
@@ -46,6 +47,7 @@ class SiteFacts:
     gone: units that are in contents.FILE, but have been removed or masked.
     bound: services that listen on one of this node's fixed addresses.
     late_files: files that were written to *.before-mailha after the move, messages first.
+    of_system: directories of the operating system that release 1.1 has moved to the mail disk.
     docker: what setup would refuse in Docker, each with its remedy.
     unmet: see mailha.check.requirements.
     installed: the version of each package; empty if that is unknown.
@@ -71,6 +73,7 @@ class SiteFacts:
     sockets: dict[str, list[str]] = field(default_factory=dict)
     outside: list[str] = field(default_factory=list)
     both: dict[str, bool] = field(default_factory=dict)
+    of_system: list[str] = field(default_factory=list)
 
 
 def has_site(cib: Cib) -> bool:
@@ -103,6 +106,7 @@ def collect(machine: Machine, cib: Cib, node: str, unknown: list[str]) -> SiteFa
         with _attempt(unknown):
             _add_standby(machine, site, facts)
         return facts
+    facts.of_system = [path for path in site.mounts if path in SYSTEM_DIRECTORIES]
     for row in programs.rows_for_site(site):
         with _attempt(unknown):
             facts.unmet.update(settings.find_missing(machine, site, row))
@@ -214,6 +218,11 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
                           f"The mail disk lacks this data. Deleting *{BACKUP_SUFFIX} loses it.",
                           "restart that program, and move its new files to the current directory",
                           node)
+        if report.of_system:
+            yield Finding(catalog.SITE_SYSTEM_DATA, WARNING, "the mail disk holds "
+                          f"{join_names(report.of_system)} of the operating system",
+                          "The standby lacks this data, so HTTPS or an update may fail there.",
+                          BY_SETUP, node)
         if report.bound:
             yield Finding(catalog.SITE_ADDRESS, WARNING,
                           f"{report.bound[0]}, an address that only {node} has",

@@ -54,6 +54,7 @@ MODULES = {
     "queue_mounts": "mailha.steps.queue_mounts",
     "renumbering": "mailha.steps.renumbering",
     "replace": "mailha.tasks.replace.plan",
+    "returning": "mailha.tasks.setup.steps.returning",
     "routed": "mailha.tasks.setup.steps.routed",
     "routed_questions": "mailha.tasks.setup.routed_questions",
     "rpm": "mailha.steps.rpm",

@@ -15,6 +15,7 @@ import struct
 from typing import Iterable
 
 from mailha.common import errors
+from mailha.node import labels
 
 _REMEDIES = {errno.ENOSPC: "free space on that file system",
              errno.EDQUOT: "raise the quota or free space",
@@ -219,6 +220,7 @@ def write_atomic(path: str, data: bytes, mode: int = 0o644) -> None:
             file.write(data)
             file.flush()
             os.fchmod(descriptor, mode)
+            labels.copy(path, descriptor)
             os.fsync(descriptor)
         os.rename(temporary, path)
     except OSError:

@@ -28,7 +28,7 @@ def rsync(
     stdin: str = "",
     timeout: float = TIMEOUT,
 ) -> None:
-    """Copy a path from one node to the other one, and flush it to the disk there."""
+    """Copy a path from one node to the other one, with its SELinux labels, and flush it there."""
     local_node, remote_node = (target, source) if source.address else (source, target)
     host = f"[{remote_node.address}]:" if ":" in remote_node.address else f"{remote_node.address}:"
     paths = [host + path, destination] if source is remote_node else [path, host + destination]
@@ -38,6 +38,7 @@ def rsync(
         login_text.rsync_shell(login(remote_node.address)[:-2]),
         "--rsync-path",
         login_text.RSYNC_PATH,
+        "--xattrs",
         *options,
         "--",
         *paths,

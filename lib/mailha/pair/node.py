@@ -36,8 +36,9 @@ LIST = '[ ! -e "$1" ] || exec find "$1/" -mindepth 1 -maxdepth 1 -printf "/%f/"'
 MAKE_DIRECTORY = 'umask 022; mkdir -p -m "$2" -- "$1"'
 
 WRITE = """umask 022; mkdir -p "${1%/*}/"; umask 077
-cat >"$1.new"; chmod "$2" "$1.new"; sync "$1.new"
-mv "$1.new" "$1"; sync "${1%/*}/"
+cat >"$1.new"; chmod "$2" "$1.new"
+[ ! -e "$1" ] || chcon --reference="$1" "$1.new" 2>/dev/null || :
+sync "$1.new"; mv "$1.new" "$1"; sync "${1%/*}/"
 """
 
 EDIT = 'edit "$@"'

@@ -17,7 +17,7 @@ from typing import Any, Iterable, Sequence
 
 from mailha.agent import loading
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import mounts, selinux
 from mailha.node.machine import Machine
 from mailha.services import contents, guards
 from mailha.site import machine_services, plugins, units, used_paths
@@ -109,7 +109,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
 
     Raises errors.Failed.
     """
-    result = Inventory(selinux=read_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
+    result = Inventory(selinux=selinux.mode(machine) == selinux.ENFORCING)
     _classify_units(machine, database, all_units, result, stays, both)
     table = storage.machine_mounts(machine) if with_docker else mounts.mounts(machine)
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)

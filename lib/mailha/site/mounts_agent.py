@@ -9,12 +9,13 @@ from __future__ import annotations
 import os
 import shlex
 import signal
+from itertools import chain
 from typing import Iterator, Mapping, Sequence
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.values import Seconds
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import labels, mounts
 from mailha.node.commands import ChildFailed
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
@@ -49,10 +50,7 @@ def start(call: Call, machine: Machine) -> None:
             raise errors.Failed(f"{source} is on the node's local disk, not on the mail disk",
                                 remedy="start the Filesystem resource of the mail disk first")
     # Write the record first, so that a stop finds every mount left by a failed start.
-    machine.files.make_directory(DIRECTORY)
-    machine.files.write_atomic(resource_path(DIRECTORY, call.resource), pack(
-        path for pair in {**_recorded_mounts(call, machine), **site.mounts}.items()
-        for path in pair))
+    _record(machine, call.resource, {**_recorded_mounts(machine, call.resource), **site.mounts})
     for directory, source in site.mounts.items():
         if not _is_mounted(table, directory, source):
             _mount(call, machine, directory, source, site.machine)
@@ -84,7 +82,8 @@ def _mount(call: Call, machine: Machine, directory: str, source: str,
         raise errors.NotAllowedHere(f"{directory} is a symbolic link on this node",
                                     remedy="replace it with an empty directory")
     if not os.path.isdir(machine.root + directory):
-        run("mkdir", "-p", directory)
+        with labels.copied(machine.root + source, machine.root + directory):
+            run("mkdir", "-p", directory)
     for path in node_local_paths:
         if path.startswith(f"{directory}/") and machine.files.exists(path):
             place = source + path[len(directory):]
@@ -96,7 +95,9 @@ def _mount(call: Call, machine: Machine, directory: str, source: str,
                 # The owner of the link could choose what root creates, covers or reveals.
                 call.log.warning(f"{path} is not mounted, because it leads through a symbolic link")
             else:
-                run(*(("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)), place)
+                create = ("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)
+                with labels.copied(machine.root + path, machine.root + place):
+                    run(*create, place)
                 # With --make-rslave, later mounts appear here too, and unmounting here does not
                 # unmount the original.
                 run("mount", "--rbind", "--make-rslave", path, place)
@@ -143,7 +144,8 @@ def monitor(call: Call, machine: Machine) -> None:
     """Check that all directories that the start action mounted are still mounted."""
     table = mounts.mounts(machine)
     is_started = machine.files.exists(resource_path(DIRECTORY, call.resource))
-    sources = _recorded_mounts(call, machine) if is_started else _possible_mounts(call, machine)
+    sources = _recorded_mounts(machine, call.resource) if is_started \
+        else _possible_mounts(call, machine)
     missing = [directory for directory, source in sources.items()
                if not _is_mounted(table, directory, source)]
     if len(missing) == len(sources) and (sources or not is_started):
@@ -161,10 +163,23 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         yield error
 
 
-def _recorded_mounts(call: Call, machine: Machine) -> dict[str, str]:
+def stop_monitoring(machine: Machine, resource: str, directory: str) -> None:
+    """Make the monitor ignore a directory that is about to be unmounted for good."""
+    sources = _recorded_mounts(machine, resource) or dict(contents.read(machine).mounts)
+    sources.pop(directory, None)
+    _record(machine, resource, sources)
+
+
+def _record(machine: Machine, resource: str, sources: Mapping[str, str]) -> None:
+    machine.files.make_directory(DIRECTORY)
+    machine.files.write_atomic(resource_path(DIRECTORY, resource),
+                               pack(chain.from_iterable(sources.items())))
+
+
+def _recorded_mounts(machine: Machine, resource: str) -> dict[str, str]:
     """Map each directory that the start action has mounted since the boot to its source."""
     try:
-        paths = unpack(machine.files.read(resource_path(DIRECTORY, call.resource)))
+        paths = unpack(machine.files.read(resource_path(DIRECTORY, resource)))
     except (OSError, ValueError):
         return {}
     return dict(zip(paths[::2], paths[1::2]))
@@ -176,7 +191,7 @@ def _possible_mounts(call: Call, machine: Machine) -> dict[str, str]:
         listed = contents.read(machine).mounts
     except errors.MailhaError:
         listed = {}
-    return {**listed, **_recorded_mounts(call, machine)}
+    return {**listed, **_recorded_mounts(machine, call.resource)}
 
 
 def _is_on_separate_disk(table: MountTable, source: str) -> bool:

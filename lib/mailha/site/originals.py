@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass, field
 from typing import Collection, Iterable, Iterator, Sequence
 
-from mailha.node import documents, mounts
+from mailha.node import documents, labels, mounts
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.paths import BACKUP_SUFFIX
@@ -127,6 +127,7 @@ def _copy_skeleton(database: PackageDatabase, directory: str, new: str, paths: I
         if directory in database.owners or directory.startswith("/var/lib/"):
             os.fchown(descriptor, status.st_uid, status.st_gid)
         os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
+        labels.copy(directory, descriptor)
     finally:
         os.close(descriptor)
 

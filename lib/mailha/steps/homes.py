@@ -8,12 +8,19 @@ import os
 import stat
 from typing import Sequence
 
+from mailha.node import labels
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.site.model import Pair
 from mailha.sync import safe_paths
 
 MAX_SIZE = 1 << 20
+
+PARTS = ("/.ssh/authorized_keys", "/.ssh", "")
+"""The paths in a home. The home comes last: until its user owns it, they can replace nothing."""
+
+StandbyHome = tuple[str, int, int, str, list[str]]
+"""The name, uid, gid and keys of a home directory, and the SELinux labels of its PARTS."""
 
 
 def add_standby_homes(pair: Pair) -> None:
@@ -24,8 +31,8 @@ def add_standby_homes(pair: Pair) -> None:
 
 
 @remote("homes.read_homes")
-def _read_homes(machine: Machine) -> list[tuple[str, int, int, str]]:
-    """Return the name, uid, gid and keys of each home directory that has keys."""
+def _read_homes(machine: Machine) -> list[StandbyHome]:
+    """Return each home directory that has keys."""
     homes = []
     for name in machine.files.names("/home"):
         with contextlib.suppress(OSError), \
@@ -35,19 +42,19 @@ def _read_homes(machine: Machine) -> list[tuple[str, int, int, str]]:
             # A hard link could lead to a file that the user may not read.
             if stat.S_ISREG(status.st_mode) \
                     and (status.st_uid == home.st_uid or status.st_mode & stat.S_IROTH):
-                homes.append((name, home.st_uid, home.st_gid, os.fsdecode(file.read(MAX_SIZE))))
+                homes.append((name, home.st_uid, home.st_gid, os.fsdecode(file.read(MAX_SIZE)),
+                              [labels.read(f"/home/{name}{part}") for part in PARTS]))
     return homes
 
 
 @remote("homes.create_homes")
-def _create_homes(machine: Machine, directory: str, homes: Sequence[tuple[str, int, int, str]]
-                  ) -> None:
-    for name, uid, gid, keys in homes:
+def _create_homes(machine: Machine, directory: str, homes: Sequence[StandbyHome]) -> None:
+    for name, uid, gid, keys, part_labels in homes:
         home = f"{directory}/{name}"
         if not os.path.lexists(home):
             os.mkdir(home, 0o700)
             os.mkdir(f"{home}/.ssh", 0o700)
             machine.files.write_atomic(f"{home}/.ssh/authorized_keys", os.fsencode(keys), 0o600)
-            # The home comes last: until then its user cannot replace anything in it.
-            for path in (f"{home}/.ssh/authorized_keys", f"{home}/.ssh", home):
-                os.chown(path, uid, gid)
+            for part, label in zip(PARTS, part_labels):
+                labels.write(home + part, label)
+                os.chown(home + part, uid, gid)

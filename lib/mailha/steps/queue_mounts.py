@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 from typing import NamedTuple, Sequence
 
-from mailha.node import editor
+from mailha.node import editor, labels
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
@@ -43,6 +43,16 @@ def _queue_mounts(node: Node) -> list[QueueMount]:
 
 def _is_mount_point(node: Node, path: str) -> bool:
     return node.succeeds(["mountpoint", "-q", path])
+
+
+@remote("queue_mounts.read_label")
+def _read_label(machine: Machine, path: str) -> str:
+    return labels.read(machine.root + path)
+
+
+@remote("queue_mounts.write_label")
+def _write_label(machine: Machine, path: str, label: str) -> None:
+    labels.write(machine.root + path, label)
 
 
 @remote("queue_mounts.require_no_link_of_user")
@@ -113,6 +123,8 @@ class CopyQueueMounts(Step):
                 status = self._active.run(["stat", "-L", "-c", "%U:%G:%a", source])
                 user, group, mode = status.split(":")
                 self.node.run(["install", "-d", "-o", user, "-g", group, "-m", mode, source])
+                if label := self._active.call(_read_label, path=f"{source}/"):
+                    self.node.call(_write_label, path=source, label=label)
             self.node.run(["mkdir", "-p", target])
         else:
             self.node.run(["stat", source])  # a missing file or socket cannot be replaced

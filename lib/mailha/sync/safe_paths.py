@@ -9,13 +9,14 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Iterable, Iterator
 
+from mailha.node import labels
 from mailha.sync.node_identity import TEMPORARY_PATTERN
 
 OPEN_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
 _READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
-SELINUX_LABEL = "security.selinux"
+SELINUX_LABEL = labels.ATTRIBUTE
 """The SELinux label. It is copied but never compared, because each node's policy may change it."""
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -61,6 +62,8 @@ def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> N
     if stat.S_ISLNK(status.st_mode):
         os.symlink(os.readlink(source), name, dir_fd=directory)
         os.chown(name, status.st_uid, status.st_gid, dir_fd=directory, follow_symlinks=False)
+        if labelled:
+            labels.copy(source, f"/proc/self/fd/{directory}/{name}")
         return
     if stat.S_ISDIR(status.st_mode):
         try:
@@ -121,10 +124,7 @@ def _copy_attributes(original: int, copy: int, labelled: bool) -> None:
     for name in filter(is_replicated_attribute, os.listxattr(copy)):
         if name != SELINUX_LABEL and name not in names:
             os.removexattr(copy, name)
-    for name in names:
-        try:
-            if name != SELINUX_LABEL or labelled:
-                os.setxattr(copy, name, os.getxattr(original, name))
-        except OSError:
-            if name != SELINUX_LABEL:
-                raise
+    for name in names - {SELINUX_LABEL}:
+        os.setxattr(copy, name, os.getxattr(original, name))
+    if labelled:
+        labels.copy(original, copy)

@@ -16,7 +16,7 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Iterable, Iterator, Mapping, NamedTuple
 
-from mailha.node import editor, mounts
+from mailha.node import editor, labels, mounts, selinux
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 
@@ -127,6 +127,8 @@ def _ssh_directory(machine: Machine, home: Home, directory: str, *, create: bool
             child = os.open(name, _DIRECTORY_FLAGS, dir_fd=descriptor)
             os.close(descriptor)
             descriptor = child
+            if created:
+                selinux.label_directory(machine, "/".join([directory, *names[:index + 1]]), child)
             if created and index >= len(names) - 2:
                 os.fchown(descriptor, home.uid, home.gid)
             elif created:
@@ -162,6 +164,7 @@ def _write_keys(directory: int, home: Home, text: str) -> None:
         file.write(os.fsencode(text))
         file.flush()
         os.fchown(file.fileno(), home.uid, home.gid)
+        labels.copy(f"/proc/self/fd/{directory}/{NAME}", file.fileno())
         os.fsync(file.fileno())
     os.rename(temporary, NAME, src_dir_fd=directory, dst_dir_fd=directory)
     os.fsync(directory)

@@ -55,7 +55,7 @@ class Extension(NamedTuple):
         """The reassigned units that now belong to the machine."""
         staying, both = self.survey.inventory.staying, self.pair.site.contents.both
         shared = {unit.family for unit in staying if is_named(unit, both)}
-        own = {unit.name for unit in staying if unit.family not in shared}
+        own = {unit.name for unit in staying if unit.family not in shared and not unit.of_system}
         return sorted(own.intersection(self.reassigned))
 
 

@@ -10,9 +10,10 @@ from fake_pair import disks
 from fake_pair.registry import failure, on, program, remote, run_unchanged, script
 
 from mailha.pair.paths import BACKUP_SUFFIX
-from mailha.tasks.setup.steps import data, transfer
+from mailha.tasks.setup.steps import data, returning, transfer
 
-run_unchanged("originals.with_mounts", "source_mounts.aliases")
+run_unchanged("data.label_parents", "originals.with_mounts", "source_mounts.aliases")
+run_unchanged("returning.stop_monitoring")
 
 
 @on("new")
@@ -131,6 +132,24 @@ def delete_found(machine, command):
         others = set(machine.files.names(top)).difference(command.values("-name"))
         return machine.execute("rm", "-rf", *(f"{top}/{name}" for name in others))
     return NotImplemented
+
+
+@program("test")
+def is_bind_mount(machine, command):
+    if not command.has("-ef"):
+        return NotImplemented
+    return machine.execute("mountpoint", "-q", command.arguments[-1]).code == 0
+
+
+@program("unshare", "--mount", "--propagation=private")
+def unshare(machine, command):
+    return machine.execute(*command.arguments[2:])
+
+
+@script(returning.COPY_UNDER_MOUNT)
+def copy_under_mount(machine, command):
+    directory, *_, source = command.arguments
+    shutil.copytree(machine.path(source), machine.path(directory), dirs_exist_ok=True)
 
 
 @script(data.FIRST_LINE)

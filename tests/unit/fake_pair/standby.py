@@ -14,6 +14,7 @@ from mailha.site.units import InventoryUnit
 from mailha.sync import peers
 
 run_unchanged("users.create", "configuration.activate", "queue_mounts.require_no_link_of_user")
+run_unchanged("queue_mounts.read_label", "queue_mounts.write_label")
 
 
 @on("new")

@@ -24,7 +24,7 @@ from urllib.parse import quote, unquote
 
 from mailha.cluster import cib, disks
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import labels, mounts
 from mailha.node.machine import Machine
 from mailha.products.cyrus import damaged_mailboxes, index, mailboxes, upgrade
 from mailha.products.cyrus.imapd import ARCHIVE
@@ -239,6 +239,7 @@ class MailboxRepair:
             copy = f"{partition}/{COPIES}/{name}{_UNFINISHED_SUFFIX if not first_copy else ''}"
             first_copy = first_copy or copy
             os.makedirs(copy, 0o700, exist_ok=True)
+            labels.copy(directory, copy)
             with os.scandir(directory) as entries:
                 for entry in entries:
                     if _MESSAGE_FILE.match(entry.name):

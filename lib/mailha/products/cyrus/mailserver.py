@@ -13,6 +13,7 @@ from typing import Mapping
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
+from mailha.node import selinux
 from mailha.node.commands import ChildFailed
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
@@ -267,7 +268,7 @@ class Cyrus(MailServer):
                 is_parent = directory.startswith(profile.MEMORY) \
                     and directory not in socket_directories \
                     and any(path.startswith(directory + "/") for path in directories)
-                _make(machine.root + directory, PARENT_MODE if is_parent else SOCKETS_MODE,
+                _make(machine, directory, PARENT_MODE if is_parent else SOCKETS_MODE,
                       entry.pw_uid, entry.pw_gid)
             return b""
 
@@ -285,11 +286,13 @@ def _with_parents(directory: str) -> list[str]:
     return ["/".join(parts[:number + 1]) for number in range(1, len(parts))]
 
 
-def _make(directory: str, mode: int, user: int, group: int) -> None:
+def _make(machine: Machine, path: str, mode: int, user: int, group: int) -> None:
     """Create a directory that the user owns. An existing directory is not changed."""
+    directory = machine.root + path
     if os.path.isdir(directory):
         return
     os.mkdir(directory)
+    selinux.label_directory(machine, path)
     # A separate chmod, because Pacemaker runs agents with umask 026.
     os.chmod(directory, mode)
     os.chown(directory, user, group)

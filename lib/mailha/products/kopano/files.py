@@ -8,6 +8,7 @@ import re
 from typing import Iterable
 
 from mailha.common import errors
+from mailha.node import selinux
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
@@ -79,6 +80,7 @@ def make_run_directory(machine: Machine) -> None:
     except ChildFailed as error:
         raise errors.Failed(f"cannot create {RUN_DIRECTORY} for user kopano: {error.reason}",
                             remedy="check that /run is writable and the user exists") from None
+    selinux.label_directory(machine, RUN_DIRECTORY)
 
 
 def environment(machine: Machine) -> dict[str, str]:

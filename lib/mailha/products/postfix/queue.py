@@ -18,7 +18,7 @@ import stat
 from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import labels, mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable
 from mailha.products.postfix import integrity, ownership
@@ -73,6 +73,7 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
 
     def prepare_shared() -> bytes:
         os.makedirs(shared, 0o755, exist_ok=True)
+        labels.copy(f"{local}/", f"{shared}/")
         ownership.adopt(shared, os.stat(f"{local}/{ACTIVE}").st_uid)
         integrity.remove_temporary_files(shared)
         held = os.listdir(f"{local}/{HELD}") if os.path.isdir(f"{local}/{HELD}") else []
@@ -268,10 +269,11 @@ def _make_mount_point(local: str, shared: str, part: str) -> None:
     _copy_directory(local, shared, part if is_directory else os.path.dirname(part))
     if not os.path.exists(path):
         pathlib.Path(path).touch()
+        labels.copy(f"{local}/{part}", path)
 
 
 def _copy_directory(local: str, shared: str, part: str) -> None:
-    """Create a directory of the local queue in the shared queue, with the same owner and mode.
+    """Create a directory of the local queue in the shared queue, with its owner, mode and label.
 
     An existing directory is corrected too, because it may still have the uid and gid that a
     filter's user has on the other node.
@@ -285,6 +287,7 @@ def _copy_directory(local: str, shared: str, part: str) -> None:
         os.makedirs(f"{shared}/{path}", exist_ok=True)
         os.chown(f"{shared}/{path}", status.st_uid, status.st_gid)
         os.chmod(f"{shared}/{path}", status.st_mode & 0o7777)
+        labels.copy(f"{local}/{path}/", f"{shared}/{path}")
 
 
 def _move_message(old: str, new: str) -> None:
@@ -302,6 +305,7 @@ def _move_message(old: str, new: str) -> None:
         try:
             with open(descriptor, "wb") as target:
                 os.fchown(descriptor, status.st_uid, status.st_gid)
+                labels.copy(source.fileno(), descriptor)
                 shutil.copyfileobj(source, target)
                 target.flush()
                 os.fsync(descriptor)

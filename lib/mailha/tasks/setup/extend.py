@@ -17,18 +17,30 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.site import render, survey
 from mailha.site.patch import Patch
+from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.steps import cluster, config_sync, corosync, local_mail, units
 from mailha.steps.standby import standby_steps
 from mailha.steps.step import Step
 from mailha.tasks import unfinished
 from mailha.tasks.extension import Extension
-from mailha.tasks.setup.steps import adoption, postfix
+from mailha.tasks.setup.steps import adoption, postfix, returning
 from mailha.tasks.setup.steps.adoption import Adoption
 from mailha.tasks.setup.steps.retiring import DisableUnits
 
 
 def steps(extension: Extension, repairs: Sequence[Step] = ()) -> list[Step]:
     """Return the steps that extend the pair, with those of mailha.tasks.setup.repair."""
+    site = extension.pair.site
+    misplaced = [path for path in site.contents.mounts if path in SYSTEM_DIRECTORIES]
+    pair = extension.pair._replace(
+        site=replace(site, contents=returning.without(site.contents, misplaced))
+    )
+    # These come first: the standby may need such a directory to install a package.
+    returns = [returning.ReturnDirectory(pair, directory) for directory in misplaced]
+    return [*returns, *_additions(extension._replace(pair=pair), repairs)]
+
+
+def _additions(extension: Extension, repairs: Sequence[Step]) -> list[Step]:
     pair, site_survey = extension.pair, extension.survey
     site, active, new_contents = pair.site, pair.active, pair.site.contents
     is_old_pacemaker = cluster.is_old_pacemaker(active)

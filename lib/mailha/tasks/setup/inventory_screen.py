@@ -231,8 +231,9 @@ def confirm_limits(
     limitations = {}
     if inventory.selinux:
         limitations["selinux"] = (
-            f"SELinux is enforcing on {node.name}. mailha is not tested with it, and sets no "
-            "labels on the mail disk"
+            f"SELinux is enforcing on {node.name}. mailha is not tested with it, and does not "
+            "copy its settings. Its policy may keep DRBD from writing after a node has failed: "
+            "see /usr/share/doc/mailha/docs/selinux.md"
         )
     if inventory.containers:
         limitations["containers"] = (

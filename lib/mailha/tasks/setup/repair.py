@@ -21,6 +21,7 @@ EXTENDS = (
     catalog.SITE_SERVICE,
     catalog.SITE_DATA,
     catalog.SITE_FILE,
+    catalog.SITE_SYSTEM_DATA,
     catalog.PACKAGE_MISSING,
     catalog.POSTFIX_MISSING,
     catalog.POSTFIX_QUEUE_STAYS,

@@ -12,7 +12,7 @@ import re
 from typing import Iterator, Mapping, Sequence
 
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import labels, mounts
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.copying import COPY_TIMEOUT, FILES_VANISHED
@@ -139,7 +139,18 @@ def copy(
         if since:
             _copy_recent_files(node, directory, source, kept, since)
             node.run(["sync", "-f", source], timeout=COPY_TIMEOUT)
+    if not since:
+        node.call(_label_parents, sources=dict(sources))
     meter.finish()
+
+
+@remote("data.label_parents")
+def _label_parents(machine: Machine, sources: Mapping[str, str]) -> None:
+    """Label the directories above the copies, up to the top of the disk. A label there is kept."""
+    for directory, source in sources.items():
+        for original, path in labels.with_parents(directory, source):
+            if not labels.read(machine.root + path):
+                labels.copy(machine.root + original, machine.root + path)
 
 
 def _copy_differences(

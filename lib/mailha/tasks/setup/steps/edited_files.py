@@ -14,7 +14,7 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Iterator, Sequence
 
-from mailha.node import editing, editor
+from mailha.node import editing, editor, labels
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
@@ -25,6 +25,9 @@ from mailha.sync import safe_paths
 
 LIST = f"{REPLACED}/list"
 """The paths, one on each line. One without a copy in REPLACED did not exist."""
+
+FileState = tuple[str, str, int, int, int, str]
+"""A path, the target if it is a link, and its uid, gid, mode and SELinux label."""
 
 
 @remote("edited_files.save")
@@ -84,20 +87,20 @@ def preserved(node: Node, patterns: Sequence[str]) -> Iterator[None]:
 
 
 @remote("edited_files.prepare")
-def _prepare(machine: Machine, patterns: Sequence[str]) -> list[tuple[str, str, int, int, int]]:
+def _prepare(machine: Machine, patterns: Sequence[str]) -> list[FileState]:
     states = []
     for path in filter(os.path.exists, _with_targets(patterns)):
         if path.endswith(".cf") and not machine.files.read(path).endswith(b"\n"):
             editing.edit(machine, path, lambda text: f"{text}\n")
         status = os.lstat(path)
         states.append((path, machine.files.link(path), status.st_uid, status.st_gid,
-                       stat.S_IMODE(status.st_mode)))
+                       stat.S_IMODE(status.st_mode), labels.read(path)))
     return states
 
 
 @remote("edited_files.restore_states")
-def _restore_states(machine: Machine, states: Sequence[tuple[str, str, int, int, int]]) -> None:
-    for path, link, uid, gid, mode in states:
+def _restore_states(machine: Machine, states: Sequence[FileState]) -> None:
+    for path, link, uid, gid, mode, label in states:
         with _parent(path) as (directory, name):
             status = os.lstat(name, dir_fd=directory)
             if not stat.S_ISREG(status.st_mode) or status.st_uid != 0:
@@ -108,9 +111,11 @@ def _restore_states(machine: Machine, states: Sequence[tuple[str, str, int, int,
                                     os.fsdecode(file.read()))
                     temporary = safe_paths.temporary_name()
                     os.symlink(link, temporary, dir_fd=directory)
+                    labels.write(f"/proc/self/fd/{directory}/{temporary}", label)
                     os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
-                elif (status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode)) \
-                        != (uid, gid, mode):
+                elif (status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode),
+                      labels.read(file.fileno())) != (uid, gid, mode, label):
+                    labels.write(file.fileno(), label)
                     os.fchown(file.fileno(), uid, gid)
                     os.fchmod(file.fileno(), mode)
 
