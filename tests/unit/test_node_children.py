@@ -262,3 +262,13 @@ def test_daemon_that_cannot_be_executed_is_reported() -> None:
         Children().spawn_detached(["mailha-none"], environment={"PATH": "/bin"})
     with pytest.raises(ChildFailed):
         Children().spawn_detached(["true"], environment={}, output="/mailha/none/log")
+
+
+def test_closed_connection_does_not_kill_a_forked_function():
+    def send():
+        reader, writer = os.pipe()
+        os.close(reader)
+        os.write(writer, b"QUIT")
+
+    with pytest.raises(ChildFailed, match="BrokenPipeError"):
+        Children().bounded(send, timeout=60)

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import signal
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import asdict, replace
 from functools import partial
@@ -125,7 +124,6 @@ class _Probe:
 
     def run(self) -> bytes:
         """Return the result as JSON. The process must then exit, which ends unfinished tests."""
-        signal.signal(signal.SIGPIPE, signal.SIG_IGN)       # a server may drop a connection
         machine, tests = self._machine, self._result.tests
         deadline = machine.clock.monotonic() + OPTIONAL_TIMEOUT
         try:

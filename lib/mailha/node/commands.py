@@ -294,6 +294,8 @@ def _run_in_child(function: Callable[[], bytes], writer: int, timeout: float) ->
         try:
             for signal_number in set(signal.Signals) - {signal.SIGKILL, signal.SIGSTOP}:
                 signal.signal(signal_number, signal.SIG_DFL)
+            # A write to a closed connection must raise an exception, as it does in the parent.
+            signal.signal(signal.SIGPIPE, signal.SIG_IGN)
             os.setsid()
             # If the parent is killed, the alarm ends this child as soon as it leaves state D.
             signal.alarm(int(timeout) + 2)
