@@ -69,6 +69,13 @@ def test_output_and_error_are_those_of_the_script(bob):
         bob.script("false")
 
 
+def test_each_byte_of_an_argument_arrives(bashrc):
+    bashrc.touch()
+    words = [os.fsdecode(bytes(range(1, 256))), "", "line\n"]
+    output = Node(Machine(), "bob", "bob").attempt(["printf", r"%s\0", *words]).stdout
+    assert output.split("\0")[:-1] == words
+
+
 def test_rsync_copies_in_both_directions(bob, tmp_path):
     alice, data = Node(Machine(), "alice"), os.urandom(1 << 20)
     (tmp_path / "first").write_bytes(data)

@@ -159,6 +159,19 @@ def test_setup_also_uses_the_default_key_of_root(tmp_path, monkeypatch):
     assert f"IdentityFile={tmp_path}/.ssh/id_ed25519" in ssh.login("bob")
 
 
+def test_wait_for_a_login_does_not_fail_twice_as_often_with_an_agent(monkeypatch):
+    monkeypatch.setenv("SSH_AUTH_SOCK", "/run/agent")
+    monkeypatch.setattr(ssh, "_agent_helps", {})
+    machine = FakeMachine()
+    refusal = b"Received disconnect: Too many authentication failures\nDisconnected from bob\n"
+    machine.children.answer(["ssh"], code=255, stderr=refusal)
+    for _ in range(3):
+        with pytest.raises(NodeUnreachable, match="Permission denied"):
+            Node(machine, "bob", "bob").run(["true"])
+    with_agent = ["IdentityAgent=none" not in ran.argv for ran in machine.children.ran]
+    assert with_agent == [False, True, False, False]
+
+
 def test_each_remote_function_can_be_found_by_its_name():
     for module in pkgutil.walk_packages(mailha.__path__, "mailha."):
         importlib.import_module(module.name)

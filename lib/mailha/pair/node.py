@@ -213,13 +213,12 @@ class Node:
         """Run a program, and drop the login shell's text."""
         # The program gets the same environment on both nodes, whatever their profiles set.
         variables = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
-        login = ssh.login(self.address)
-        command = [*login, login_text.frame(["env", *variables, *argv])]
-        code, stdout, stderr = ssh.run_ssh_client(
-            self._machine, command, stdin=stdin, timeout=timeout
+        command = login_text.frame(["env", *variables, *argv])
+        code, stdout, stderr = ssh.run_as_root(
+            self._machine, self.address, command, stdin=stdin, timeout=timeout
         )
         if code != ssh.SSH_FAILED and login_text.BEGIN not in stdout:
-            close_shared(self._machine, login)
+            close_shared(self._machine, ssh.login(self.address))
             raise NodeUnreachable(str(login_text.no_reply(self.name, stdout + stderr)))
         result = _decode(code, login_text.unframe(stdout), login_text.unframe(stderr))
         # Some programs exit with the same code as ssh.

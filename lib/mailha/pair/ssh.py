@@ -25,10 +25,23 @@ _DROPPED = re.compile(
 )
 """What ssh and ssh-keyscan print if the server ends a connection before the login."""
 
+_TOO_MANY_KEYS = b"Too many authentication failures"
+
+_agent_helps: dict[str, bool] = {}
+"""For each address that has refused the key files: True if it accepts a key of the SSH agent."""
+
 
 def task_key() -> str:
     """Return the path of this process's temporary key, if any: see mailha.pair.access."""
     return f"/run/mailha/task/key-{os.getpid()}"
+
+
+def agent_options(address: str) -> list[str]:
+    """Return the options that switch the administrator's SSH agent off, unless it is needed.
+
+    ssh offers the agent's keys before any file, and sshd disconnects after six wrong keys.
+    """
+    return [] if _agent_helps.get(address) else ["IdentityAgent=none"]
 
 
 def login(address: str) -> list[str]:
@@ -43,6 +56,7 @@ def login(address: str) -> list[str]:
         "BatchMode=yes",
         "ConnectTimeout=10",
         *(f"IdentityFile={path}" for path in keys),
+        *agent_options(address),
         "StrictHostKeyChecking=accept-new",
         f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
         # Use keepalives, because a node that has lost its power does not close the connection.
@@ -57,6 +71,41 @@ def login(address: str) -> list[str]:
     for option in options:
         command += ["-o", option]
     return [*command, "--", address]
+
+
+def run_as_root(
+    machine: Machine, address: str, command: str, *, timeout: float, stdin: bytes
+) -> ChildResult:
+    """Run a framed command, with the key files or else with the agent. Raises ChildFailed."""
+
+    def attempt() -> ChildResult:
+        return run_ssh_client(machine, [*login(address), command], timeout=timeout, stdin=stdin)
+
+    result = attempt()
+    # A useless agent is tried only once, because sshd and fail2ban count the failed logins.
+    if _is_refused(result) and address not in _agent_helps and _has_agent(machine, address):
+        _agent_helps[address] = True
+        result = attempt()
+    if _is_refused(result):
+        _agent_helps[address] = False
+        if _TOO_MANY_KEYS in result.stderr:  # ssh's last line would be only "Disconnected"
+            return result._replace(stderr=b"Permission denied: " + _TOO_MANY_KEYS)
+    return result
+
+
+def _is_refused(result: ChildResult) -> bool:
+    """Return True if the server has accepted none of the keys, so the command has not begun."""
+    if result.code != SSH_FAILED or login_text.BEGIN in result.stdout:
+        return False
+    return b"Permission denied (" in result.stderr or _TOO_MANY_KEYS in result.stderr
+
+
+def _has_agent(machine: Machine, address: str) -> bool:
+    """Return True if the environment or ssh_config names an SSH agent."""
+    if os.environ.get("SSH_AUTH_SOCK"):
+        return True
+    query = ["ssh", "-G", "-l", "root", "--", address]
+    return b"\nidentityagent " in run_ssh_client(machine, query, timeout=PENALTY_TIMEOUT).stdout
 
 
 def run_ssh_client(

@@ -8,6 +8,7 @@ import re
 from mailha.common import errors
 from mailha.pair.node import Node
 from mailha.pair.paths import KEY, KNOWN_HOSTS
+from mailha.pair.ssh import agent_options
 from mailha.pair.waiting import wait_until
 from mailha.site.model import Pair
 from mailha.steps.configuration import SCAN_TIMEOUT
@@ -39,6 +40,7 @@ class PairNodes(Step):
         options = (
             "BatchMode=yes",
             f"IdentityFile={KEY}",
+            *agent_options(self._peer.address),
             "StrictHostKeyChecking=accept-new",
             f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
         )

@@ -6,6 +6,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import itertools
+import os
 import re
 import shlex
 
@@ -46,12 +47,16 @@ def ssh(machine, command):
         return failure(SSH_FAILED, f"ssh: connect to host {host} port 22: No route to host")
     if command.has(f"-oIdentityFile={peers.KEY}"):
         assert line in sync_ssh.ALLOWED_COMMANDS, line
-    frame, result = login_text.frame([]), failure(KILLED)
+    argv, result = shlex.split(line), failure(KILLED)
+    is_framed = argv[:-1] == shlex.split(login_text.frame([]))[:-1]
+    if is_framed:
+        words = re.sub(rb"\\0(...)", lambda match: bytes([int(match[1], 8)]), argv[-1].encode())
+        argv = shlex.split(os.fsdecode(words))
     with target.process():
-        result = target.execute(*shlex.split(line.removeprefix(frame)), stdin=command.stdin)
+        result = target.execute(*argv, stdin=command.stdin)
     if result.code == KILLED:
         return failure(SSH_FAILED, "client_loop: send disconnect: Broken pipe")
-    if line.startswith(frame):
+    if is_framed:
         begin, end = login_text.BEGIN.decode(), login_text.END.decode()
         return result._replace(stdout=f"{begin}{result.stdout}{end}{result.code};")
     return result
