@@ -2,8 +2,10 @@
 """The login to the other node works with any SSH agent, and with any shell of root."""
 
 import os
+import re
 
 import pytest
+from two_machines import CHECKOUT
 
 from mailha.pair import ssh
 from mailha.pair.copying import rsync
@@ -44,6 +46,15 @@ def test_agent_with_many_keys_does_not_lock_mailha_out(machines, monkeypatch, so
     accept_only("")
     with pytest.raises(NodeUnreachable, match="Permission denied"):
         bob.run(["hostname"])
+
+
+@pytest.mark.release
+def test_lines_of_the_manual_admit_root_only_from_the_nodes(machines):
+    lines = re.search(r"Match Address .*\n.*\n", (CHECKOUT / "docs/setup.md").read_text())[0]
+    machines.bob.write("/root/sshd_config", f"PermitRootLogin no\n{lines}")
+    for client, is_refused in (("192.0.2.11", False), ("192.0.2.13", True)):
+        settings = machines.bob.sh(f"sshd -T -f /root/sshd_config -C addr={client}")
+        assert ("permitrootlogin no\n" in settings) == is_refused
 
 
 @pytest.mark.release

@@ -110,6 +110,16 @@ def test_wrong_answer_changes_nothing(answer, mode, reason):
     assert reason in output and "hush" not in output and not pair.applied
 
 
+def test_machines_behind_a_router_need_only_an_address_command(monkeypatch):
+    monkeypatch.setattr("fake_pair.corosync.PREFIX", 32)
+    pair = two_machines("")
+    assert "add 'address-command: PATH'" in fails(pair, SETUP) and not pair.applied
+    pair = rented_machines()
+    assert pair.run(SETUP).code == 0, pair.result
+    assert "Corosync uses the route between" in " ".join(pair.result.out.split())
+    assert f"ring0_addr: {pair.bob.address}" in pair.alice.read("/etc/corosync/corosync.conf")
+
+
 def test_command_that_fails_for_a_present_address_is_found_before_the_lockout():
     pair = rented_machines()
     pair.provider.refuses = lambda node: node == pair.provider.node

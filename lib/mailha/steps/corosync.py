@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import ipaddress
+import itertools
 import json
 import os
 import re
@@ -31,6 +32,8 @@ MAX_LINKS = 2
 VIRTUAL_TYPES = ("veth", "tun", "dummy")
 """The interface types that lead to a container, to a virtual machine, or nowhere."""
 
+VPN_TYPES = ("tun", "wireguard")
+
 TWO_NODES = """\
 quorum {
     provider: corosync_votequorum
@@ -54,11 +57,20 @@ class NetworkCard(NamedTuple):
 class CommonNetwork(NamedTuple):
     """A network that both machines are connected to.
 
+    network: None if a router connects them. Only an address command can move an address then.
     cards: each machine's interface, in the same order as the hosts.
     """
 
-    network: ipaddress.IPv4Network
+    network: ipaddress.IPv4Network | None
     cards: tuple[NetworkCard, ...]
+
+    def has(self, ip: str) -> bool:
+        """Return True if an address is in the network, so that each machine can announce it."""
+        return self.network is not None and ipaddress.IPv4Address(ip) in self.network
+
+    def __str__(self) -> str:
+        ends = " and ".join(str(card.interface.ip) for card in self.cards)
+        return str(self.network or f"the route between {ends}")
 
 
 def cards(host: Node) -> list[NetworkCard]:
@@ -77,7 +89,8 @@ def common_networks(hosts: Sequence[Node]) -> list[CommonNetwork]:
     """Return the networks in which all machines have an address. The clients' network is first.
 
     Docker and libvirt bridges are left out, because they do not connect the machines. They
-    usually have the same address on every machine.
+    usually have the same address on every machine. Without such a network, a route between private
+    addresses counts as one.
     """
     by_host = []
     for host in hosts:
@@ -88,13 +101,44 @@ def common_networks(hosts: Sequence[Node]) -> list[CommonNetwork]:
         connected = tuple(by_network[network] for by_network in by_host if network in by_network)
         if len({card.interface for card in connected}) == len(hosts):
             networks.append(CommonNetwork(network, connected))
-    return networks
+    return networks or _routed_network(*hosts)
+
+
+def _routed_network(first: Node, second: Node) -> list[CommonNetwork]:
+    """Return the best two private addresses that the machines use to reach each other, if any."""
+    for own, other in itertools.product(_private_cards(first), _private_cards(second)):
+        if _is_source_for(first, own, other) and _is_source_for(second, other, own):
+            return [CommonNetwork(None, (own, other))]
+    return []
+
+
+def _private_cards(host: Node) -> list[NetworkCard]:
+    """Return the private addresses. A dedicated interface comes first, and a VPN last."""
+    kinds, outward = _kinds(_ip(host, "-details", "link", "show")), default_interface(host)
+    private = [card for card in _external_cards(host) if not card.interface.ip.is_global]
+    return sorted(
+        private, key=lambda card: (kinds.get(card.name) in VPN_TYPES, card.name == outward)
+    )
+
+
+def _is_source_for(host: Node, source: NetworkCard, target: NetworkCard) -> bool:
+    """Return True if a machine has a route to another one's address, and uses `source` for it."""
+    result = host.attempt(["ip", "-json", "route", "get", str(target.interface.ip)])
+    if result.code != 0:  # there is no route
+        return False
+    route: dict[str, str] = json.loads(result.stdout)[0]
+    return route.get("type") != "local" and route.get("prefsrc") == str(source.interface.ip)
+
+
+def _kinds(links: Sequence[dict[str, Any]]) -> dict[str, str | None]:
+    """Return the type of each interface; None for a physical one."""
+    return {link["ifname"]: link.get("linkinfo", {}).get("info_kind") for link in links}
 
 
 def _external_cards(host: Node) -> list[NetworkCard]:
     """Return the addresses of a machine, except on bridges without a physical interface."""
     links = _ip(host, "-details", "link", "show")
-    kinds = {link["ifname"]: link.get("linkinfo", {}).get("info_kind") for link in links}
+    kinds = _kinds(links)
     # In a container the external interface is a veth, too, so the default route's always counts.
     external = {
         _default_route(host).get("dev"),
@@ -113,6 +157,11 @@ def gateway(host: Node) -> str:
 def default_interface(host: Node) -> str:
     """Return the interface of a machine's default route, "" if it has none."""
     return _default_route(host).get("dev", "")
+
+
+def default_source(host: Node) -> str:
+    """Return the address from which a machine uses its default route."""
+    return _default_route(host).get("prefsrc") or str(cards(host)[0].interface.ip)
 
 
 def _default_route(host: Node) -> dict[str, str]:

@@ -9,11 +9,12 @@ import time
 from fake_pair.registry import program
 
 INTERFACE, GATEWAY = "eth0", "203.0.113.1"
+PREFIX = 24
 
 
 @program("ip", "-json", "-4", "address", "show", "scope", "global")
 def addresses(machine, command):
-    own = [{"local": machine.address, "prefixlen": 24, "dynamic": machine.uses_dhcp}]
+    own = [{"local": machine.address, "prefixlen": PREFIX, "dynamic": machine.uses_dhcp}]
     for ip in sorted(machine.sockets.addresses - {machine.address, "127.0.0.1"}):
         if ":" not in ip:
             is_near = ip.rpartition(".")[0] == machine.address.rpartition(".")[0]
@@ -29,6 +30,11 @@ def links(machine, command):
 @program("ip", "-json", "-4", "route", "show", "default")
 def default_route(machine, command):
     return json.dumps([{"dev": INTERFACE, "gateway": GATEWAY}])
+
+
+@program("ip", "-json", "route", "get")
+def route(machine, command):
+    return json.dumps([{"dev": INTERFACE, "gateway": GATEWAY, "prefsrc": machine.address}])
 
 
 @program("corosync-cfgtool", "-R")

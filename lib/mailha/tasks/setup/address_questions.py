@@ -42,13 +42,17 @@ def ask(
     """
     ip, parts = site_survey.address, []
     # An answers file must name the present address, because keeping it needs the administrator.
-    present = "" if questions.is_unattended else _present_in(nodes[0], [str(link.network)])
+    present = "" if questions.is_unattended else _present_in(nodes[0], [str(link)])
     question = "floating address for the mail clients, "
-    if default_interface(nodes[0]) not in ("", *(card.name for card in link.cards)):
-        question += "one that your provider moves or "
+    unused = f"an unused one in {link}"
+    if link.network is None:
+        question += "one that your provider moves"
+    elif default_interface(nodes[0]) not in ("", *(card.name for card in link.cards)):
+        question += f"one that your provider moves or {unused}"
     elif present:
-        question += f"the present one of {nodes[0].name} (DNS needs no change) or "
-    question += f"an unused one in {link.network}"
+        question += f"the present one of {nodes[0].name} (DNS needs no change) or {unused}"
+    else:
+        question += unused
     if not ip:
         parts.append(
             Question(
@@ -98,7 +102,7 @@ def ask(
             "gets no floating IPv6 address, so an AAAA record will not follow a "
             f"failover; {remedy}"
         )
-    if ipaddress.IPv4Address(ip or answers[0]) not in link.network:
+    if link.network is None or not link.has(ip or answers[0]):
         return new_ipv4(group, ip or answers[0], 32, routed_questions.interface(nodes))
     names = {card.name for card in link.cards}
     return new_ipv4(
@@ -224,8 +228,8 @@ def _validate(questions: Questions, nodes: Sequence[Node], link: CommonNetwork, 
         address = ipaddress.IPv4Address(text)
     except ValueError:
         return "that is not an IPv4 address"
-    if address not in link.network:
-        return routed_questions.validate_outside(questions, nodes, text, str(link.network))
+    if link.network is None or address not in link.network:
+        return routed_questions.validate_outside(questions, nodes, text, link)
     if address in (link.network.network_address, link.network.broadcast_address):
         return f"that is not a host address in {link.network}"
     return ""

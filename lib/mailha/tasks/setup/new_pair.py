@@ -159,7 +159,8 @@ class NewPairSetup:
         if not links:
             raise errors.Failed(
                 f"{nodes[0].name} and {nodes[1].name} have no common network",
-                remedy="give both machines an address in the same network",
+                remedy="give both machines an address in the same network, or private addresses "
+                "with a route between them",
             )
         for node in nodes:
             corosync.require_no_resources(node)
@@ -362,7 +363,7 @@ def _disks(pair: Pair) -> str:
 
 
 def _describe_cluster(links: Sequence[CommonNetwork], seconds: int) -> str:
-    networks = " and ".join(str(link.network) for link in links[: corosync.MAX_LINKS])
+    networks = " and ".join(str(link) for link in links[: corosync.MAX_LINKS])
     return (
         f"Corosync uses {networks}. The node timeout is {seconds} s: a node that is silent for so "
         "long is fenced. 'mailha setup --change' changes it later."

@@ -20,21 +20,26 @@ from mailha.site.address_agent import AGENT, MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.model import Pair, Site
 from mailha.site.places import is_within
 from mailha.steps import corosync
+from mailha.steps.corosync import CommonNetwork
 
 COMMAND, TEST, TIMEOUT = "address-command", "address-test", "address-timeout"
 
 
-def validate_outside(questions: Questions, nodes: Sequence[Node], ip: str, network: str) -> str:
+def validate_outside(questions: Questions, nodes: Sequence[Node], ip: str, link: CommonNetwork) -> str:
     """Return the problem with an address outside the common network, "" if a command moves it."""
-    address, problem = ipaddress.IPv4Address(ip), f"that is not in {network}"
+    address, problem = ipaddress.IPv4Address(ip), f"that is not in {link}"
+    if link.network is None:
+        problem = "that is in no network that both machines are in"
     if address.is_loopback or address.is_multicast or address.is_reserved or address.is_unspecified:
         return problem
     if questions.is_unattended and not questions.proposed(COMMAND):
         return f"{problem}; if your provider moves it, add '{COMMAND}: PATH'"
     if not all(map(corosync.default_interface, nodes)):
         return f"{problem}, and a provider's address needs a default route on both machines"
+    if address in (card.interface.ip for card in link.cards):
+        return "the machines need that address to reach each other; use an additional one"
     for node in nodes:
-        if corosync.cards(node)[0].interface.ip == address:
+        if corosync.default_source(node) == ip:
             return f"{node.name} needs that address to reach the provider; use an additional one"
     if questions.proposed(COMMAND):
         return ""
@@ -53,11 +58,11 @@ def interface(nodes: Sequence[Node]) -> str:
 
 
 def ask(
-    questions: Questions, pair: Pair, network: ipaddress.IPv4Network, *, reuse: bool
+    questions: Questions, pair: Pair, link: CommonNetwork, *, reuse: bool
 ) -> Primitive | None:
     """Return the resource that moves the main address; None if the network needs none."""
     site = pair.site
-    if ipaddress.IPv4Address(site.ip) in network and not questions.given("").get(COMMAND):
+    if link.has(site.ip) and not questions.given("").get(COMMAND):
         return None
 
     def validate(path: str) -> str:

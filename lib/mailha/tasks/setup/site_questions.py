@@ -138,7 +138,7 @@ class SiteQuestions:
             self._build_site(active, site_survey, contents, address, volumes), active, standby
         )
         pair.site.address_command = routed_questions.ask(
-            self._questions, pair, self._links[0].network, reuse=self._reuse
+            self._questions, pair, self._links[0], reuse=self._reuse
         )
         pair = more_addresses.add(self._questions, pair)
         self._show_notes(pair)
