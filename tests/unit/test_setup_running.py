@@ -102,8 +102,14 @@ def test_error_uses_the_old_name_if_the_file_does(line):
         compare(line)
 
 
-def test_command_for_a_new_user_never_has_an_empty_realm():
-    realm = next_steps.realm(FakeMachine())
+@pytest.mark.parametrize("setting, has_sasldb", [
+    ("", True), ("sasl_pwcheck_method: saslauthd", False), ("sasl_auxprop_plugin: ldapdb", False)])
+def test_saslpasswd2_is_advised_only_for_sasldb_and_with_a_realm(setting, has_sasldb):
+    machine = FakeMachine()
+    machine.files.put("/etc/imapd.conf", "configdirectory: /var/lib/cyrus\n"
+                      f"partition-default: /var/spool/cyrus\n{setting}\n".encode())
+    realm = next_steps.realm(machine)
     pair = Pair(sample_sites.site("cyrus"), ScriptedNode("bob", {"realm": realm}),
                 ScriptedNode("alice"))
-    assert realm and f"'saslpasswd2 -u {realm} -c USER'" in dict(next_steps.advice(pair))["Users:"]
+    advice = dict(next_steps.advice(pair))["Users:"]
+    assert bool(realm) == has_sasldb == (f"'saslpasswd2 -u {realm}" in advice)

@@ -520,3 +520,11 @@ def test_directories_of_an_rpm_system_stay(server, system):
     server.machine.children.answer(["rpm"], stdout=listing.encode())
     server.units.clear()
     assert server.inventory().directories == ["/var/kerberos/krb5kdc", "/var/lib/redis"]
+
+
+def test_standby_gets_a_link_that_replaces_a_packaged_directory(server):
+    server.put("/data/redis/dump.rdb")
+    (server.root / "var/lib/redis").rmdir()
+    (server.root / "var/lib/redis").symlink_to("/data/redis")
+    result = server.inventory()
+    assert "/data" in result.directories and "/var/lib/redis" in result.files

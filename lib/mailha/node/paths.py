@@ -15,7 +15,7 @@ import errno
 import os
 import pickle
 import shlex
-from typing import Callable, Sequence
+from typing import Callable, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node import mounts
@@ -55,6 +55,13 @@ class MountRejected(errors.Failed):
 
 class PathUnresolvable(errors.Failed):
     """The path cannot exist: it is too long, or has a link loop or too many symbolic links."""
+
+
+class DataLocation(NamedTuple):
+    """A path with its symbolic links resolved, and the mount that contains it."""
+
+    path: str
+    mount: Mount
 
 
 def access_in_child(machine: Machine, path: str, work: Callable[[], bytes],
@@ -123,6 +130,31 @@ def resolve_each(machine: Machine, paths: Sequence[str], *, timeout: float,
         return results
     except errors.MailhaError as error:
         return dict.fromkeys(paths, error)
+
+
+def locate(machine: Machine, path: str, timeout: float) -> DataLocation:
+    """Return where the data of one path are; see locate_each()."""
+    return locate_each(machine, [path], timeout)[path]
+
+
+def locate_each(machine: Machine, paths: Sequence[str], timeout: float) -> dict[str, DataLocation]:
+    """Return where the data of each path are.
+
+    A network file system is not accessed, so a link on it is not followed. A path that cannot be
+    resolved is taken as it is written. Raises DiskTimedOut, or errors.Failed for a relative path.
+    """
+    if not paths:
+        return {}
+    table, locations = mounts.mounts(machine), {}
+    results = resolve_each(machine, paths, timeout=timeout, accept=mounts.is_local, table=table)
+    for path, result in results.items():
+        if isinstance(result, DiskTimedOut):
+            raise result
+        if isinstance(result, MountRejected):
+            result = f"{result.path}/{result.rest}"
+        real = os.path.normpath(result if isinstance(result, str) else path)
+        locations[path] = DataLocation(real, table.find(real))
+    return locations
 
 
 def follow(table: MountTable, path: str, accept: Callable[[Mount], bool],

@@ -13,6 +13,7 @@ from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
+from mailha.services import contents
 from mailha.services.service import Group
 
 MARKER = ".mailha-data"
@@ -53,9 +54,9 @@ def require(machine: Machine, directory: str, *, timeout: float) -> str:
     Kopano creates a new attachments directory on the system disk, and after the next failover the
     mail is split between two disks.
 
-    The directory must be writable. It must either contain the MARKER file or be a mount point. A
-    bind mount from the root file system does not count as a mount point. Symbolic links are
-    followed only on local file systems.
+    The directory must be writable. It must be a mount point, contain the MARKER file, or exist in
+    a directory that site-mounts has mounted. A bind mount from the root file system does not count
+    as a mount point. Symbolic links are followed only on local file systems.
 
     timeout: the timeout for each disk access, in seconds.
 
@@ -68,7 +69,8 @@ def require(machine: Machine, directory: str, *, timeout: float) -> str:
     mount = table.find(real_path)
     name = f"'{directory}'" if real_path == directory \
         else f"'{directory}' (resolves to '{real_path}')"
-    if mount.mount_point != real_path and not _is_marked(machine, real_path, timeout):
+    if mount.mount_point != real_path and not _is_marked(machine, real_path, timeout) \
+            and not _moves_with_site(machine, table, real_path, timeout):
         alternative = "" if mount.mount_point == "/" \
             else f", or, if this is the data disk, create '{real_path}/{MARKER}'"
         raise NotMounted(
@@ -94,10 +96,24 @@ def require(machine: Machine, directory: str, *, timeout: float) -> str:
     return mount.mount_point
 
 
+def _moves_with_site(machine: Machine, table: mounts.MountTable, path: str, timeout: float) -> bool:
+    """Return True if a path exists in a directory that is mounted from the mail disk."""
+    mount = table.find(path)
+    if mount.mount_point not in contents.directories(machine):
+        return False
+    disk = table.find(contents.read(machine).mounts[mount.mount_point])
+    return mount.device == disk.device != table.find("/").device \
+        and _contains(machine, *os.path.split(path), timeout)
+
+
 def _is_marked(machine: Machine, directory: str, timeout: float) -> bool:
     """Return True if the directory contains MARKER."""
+    return _contains(machine, directory, MARKER, timeout)
+
+
+def _contains(machine: Machine, directory: str, name: str, timeout: float) -> bool:
     def marker() -> bytes:
-        return b"yes" if machine.files.exists(os.path.join(directory, MARKER)) else b"no"
+        return b"yes" if machine.files.exists(os.path.join(directory, name)) else b"no"
 
     try:
         return paths.access_in_child(machine, directory, marker, timeout) == b"yes"

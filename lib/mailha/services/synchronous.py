@@ -13,7 +13,7 @@ flag and are written synchronously (measured: 100 of 100 were intact).
 from __future__ import annotations
 
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import mounts, paths
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 
@@ -29,7 +29,7 @@ def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
 
     Raises errors.Failed if synchronous writes cannot be enabled.
     """
-    mount = mounts.mount_of(machine, path)
+    mount = paths.locate(machine, path, timeout / 4).mount
     if _is_synchronous_mount(mount):
         return True
     if mount.fstype not in _INHERITING_FILE_SYSTEMS:
@@ -53,11 +53,11 @@ def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
 
 def is_enabled(machine: Machine, path: str, timeout: float) -> bool:
     """Return True if new files are written synchronously, or if that is unknown."""
-    if _is_synchronous_mount(mounts.mount_of(machine, path)):
-        return True
     try:
+        if _is_synchronous_mount(paths.locate(machine, path, timeout).mount):
+            return True
         return "S" in (_flags(machine, path, timeout) or "S")
-    except ChildFailed:
+    except (ChildFailed, paths.DiskTimedOut):
         return True
 
 

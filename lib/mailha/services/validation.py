@@ -12,7 +12,7 @@ from typing import Iterable, Iterator, Sequence
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.processes import config_file_in_arguments
 from mailha.node.sockets import is_local
@@ -164,8 +164,7 @@ class Validation:
                 self.mount_points += [mount_point
                                       for mount_point in self.mounts_of(required_directory)
                                       if mount_point not in self.mount_points]
-            for path, source in self.data_paths():
-                self._refuse_root_disk(source, path, directory)
+            self._refuse_root_disk(directory)
         except errors.MailhaError as error:
             yield error
 
@@ -257,15 +256,29 @@ class Validation:
             remedy="let the cluster add the address first (ocf:heartbeat:IPaddr2, earlier in "
                    "the group), or correct the file")
 
-    def _refuse_root_disk(self, source: str, path: str, directory: str) -> None:
-        """Raise NotMounted if a path outside data_dir is on the node's root file system."""
-        if mounts.is_at_or_below(path, directory):
+    def _refuse_root_disk(self, directory: str) -> None:
+        """Raise NotMounted if a data path leads out of data_dir, to the node's system disk."""
+        sources = dict(self.data_paths())
+        if not sources:
             return
-        if mounts.mount_of(self._machine, path.rstrip("/") or "/").mount_point == "/":
-            raise NotMounted(
-                f"{source} keeps data in {path}, which is not below data_dir "
-                f"({directory}) and is on the node's root file system",
-                remedy="move it below data_dir, or mount a cluster disk there")
+        locations = paths.locate_each(self._machine, [directory, *sources],
+                                      disk_timeout(self._call))
+        for path, source in sources.items():
+            real, mount = locations[path]
+            if mounts.is_at_or_below(real, locations[directory].path):
+                continue
+            is_linked = real != os.path.normpath(path)
+            name = f"{path} (resolves to {real})" if is_linked else path
+            if mount.mount_point == "/" or is_linked and mount.mount_point == "/var":
+                system = "root" if mount.mount_point == "/" else mount.mount_point
+                raise NotMounted(
+                    f"{source} keeps data in {name}, which is not below data_dir "
+                    f"({directory}) and is on the node's {system} file system",
+                    remedy="move it below data_dir, or mount a cluster disk there")
+            if is_linked and not mounts.is_local(mount):
+                self._call.log.warning(
+                    f"{source} keeps data in {name}, on {mount.source} ({mount.fstype}); these "
+                    "data are not on the mail disk, so each node must mount them")
 
 
 def _basename(path: str) -> str:

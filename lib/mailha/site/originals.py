@@ -20,7 +20,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site.packages import PackageDatabase
-from mailha.site.places import is_within, topmost
+from mailha.site.places import is_within, relocation_targets, topmost
 from mailha.sync import safe_paths
 
 RECORD = "/var/lib/mailha/originals.json"
@@ -57,12 +57,13 @@ def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] 
     """
     database, fixed, renamed = PackageDatabase(machine), with_mounts(machine, directories), []
     record = documents.read(machine, RECORD, Originals) or Originals()
+    targets = relocation_targets(machine, database)
     for directory in directories:
         if directory in fixed:
             continue
         old, new = directory + BACKUP_SUFFIX, f"{directory}.new{BACKUP_SUFFIX}"
         staying = [path for path in topmost(kept) if path.startswith(f"{directory}/")]
-        skeleton = _skeleton(database, directory, staying)
+        skeleton = _skeleton(database, directory, staying, targets)
         if _has_data(directory, skeleton, staying):
             for path in filter(os.path.lexists, (old, new)):
                 os.rename(path, _unused_name(directory))
@@ -88,10 +89,11 @@ def _unused_name(directory: str) -> str:
     return next(itertools.filterfalse(os.path.lexists, names))
 
 
-def _skeleton(database: PackageDatabase, directory: str, staying: Sequence[str]) -> set[str]:
+def _skeleton(database: PackageDatabase, directory: str, staying: Sequence[str],
+              link_targets: Sequence[str]) -> set[str]:
     """Return the paths below a directory that a node needs while it is the standby."""
     paths = {path for path in database.owners if path.startswith(f"{directory}/")}
-    leaves = list(staying)
+    leaves = [*staying, *(path for path in link_targets if is_within(path, [directory]))]
     if directory == "/home" and os.path.isdir(directory):
         leaves += [f"/home/{name}/.ssh/authorized_keys" for name in os.listdir(directory)]
     for path in filter(os.path.lexists, leaves):

@@ -17,6 +17,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount, is_at_or_below
+from mailha.node.paths import locate_each
 from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
 
 PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /var/kerberos /opt /mnt "
@@ -55,6 +56,11 @@ _STANDARD_LOCAL_DIRECTORIES = frozenset(
     "bin etc games include lib lib64 libexec man sbin share src".split())
 """The standard directories in /usr/local."""
 
+_MAIL_SPOOLS = {"/var/mail", "/var/spool/mail"}
+"""Each distribution makes one of these a link to the other."""
+
+DISK_TIMEOUT = 60.0
+
 MAX_TEXT_SIZE = 512 << 10
 
 MAILBOXES = ("Maildir", ".maildir", "mail", "Mail", "mbox", "mdbox", "sdbox")
@@ -92,6 +98,7 @@ class SitePaths:
         self.directories: list[str] = []
         self.files: list[str] = []
         self.pinned: list[str] = []
+        self._relocated = relocated(machine, database)
         self._search("/")
 
     def _entries(self, directory: str) -> Iterable[tuple[str, os.stat_result]]:
@@ -145,7 +152,9 @@ class SitePaths:
 
     def _add_file(self, path: str, status: os.stat_result) -> None:
         """Add a file or link that no package owns, or that differs from the packaged one."""
-        if stat.S_ISLNK(status.st_mode):
+        if path in self._relocated:
+            self.files.append(path)
+        elif stat.S_ISLNK(status.st_mode):
             if path not in self._database.owners and path != "/var/spool/mail" \
                     and not os.readlink(self._root + path).startswith("/etc/alternatives/"):
                 self.files.append(path)
@@ -173,6 +182,30 @@ class SitePaths:
         return stat.S_ISDIR(status.st_mode) and status.st_uid != 0 \
             and path not in self._database.owners and self._belongs_to_site(path) \
             and not _contains(path, self._programs)
+
+
+def relocated(machine: Machine, database: PackageDatabase) -> list[str]:
+    """Return the site's packaged directories that the administrator has replaced with a link."""
+    packaged = {path for path in database.owners
+                if path.rpartition("/")[0] in PARENTS and database.kinds(path) == {SITE}}
+    table, links = mounts.mounts(machine), []
+    # The standby needs its own /home, for the SSH keys of the administrators.
+    for path in sorted(packaged | ALWAYS_MOVING - {"/home"}):
+        if mounts.is_local(table.find(path)) and os.path.islink(machine.root + path):
+            target = os.path.join(os.path.dirname(path), os.readlink(machine.root + path))
+            if {path, os.path.normpath(target)} != _MAIL_SPOOLS:
+                links.append(path)
+    return links
+
+
+def relocation_targets(machine: Machine, database: PackageDatabase) -> list[str]:
+    """Return the local directories to which the relocated() links lead.
+
+    The standby needs them, empty: an upgrade replaces a dangling link with a directory.
+    """
+    locations = locate_each(machine, relocated(machine, database), DISK_TIMEOUT)
+    return [path for path, mount in locations.values()
+            if mounts.is_local(mount) and os.path.isdir(machine.root + path)]
 
 
 def may_move(directory: str) -> bool:

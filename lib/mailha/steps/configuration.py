@@ -299,6 +299,7 @@ def copy(pair: Pair, site: Contents) -> str:
     own = standby.call(_own_files, listed=listed)
     _copy_files(pair, site, own)
     empty_copies = active.call(skeleton.collect, timeout=SCAN_TIMEOUT)
+    empty_copies += active.call(skeleton.link_targets, timeout=SCAN_TIMEOUT)
     failures = standby.call(skeleton.create, copies=empty_copies, timeout=SCAN_TIMEOUT)
     host_names.record(pair)
     snapshot = active.call(_accounts, listed=listed)

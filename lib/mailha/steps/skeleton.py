@@ -19,7 +19,9 @@ from mailha.node import editor
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.products.postfix.agent import DEFAULT_QUEUE
-from mailha.sync import safe_paths
+from mailha.site import places
+from mailha.site.packages import PackageDatabase
+from mailha.sync import safe_paths, selection
 
 LOGS = "/var/log"
 DIRECTORIES = (LOGS, "/var/cache", DEFAULT_QUEUE)
@@ -63,6 +65,16 @@ def collect(machine: Machine) -> list[EmptyCopy]:
                     copies.append(_describe(os.path.normpath(f"{directory}/{name}"),
                                             descriptor, name))
     return [copy for copy in copies if stat.S_ISDIR(copy.mode) or stat.S_ISREG(copy.mode)]
+
+
+@remote("skeleton.link_targets")
+def link_targets(machine: Machine) -> list[EmptyCopy]:
+    """Return the directories to which the site's data were relocated, each after its parent."""
+    targets, copies = places.relocation_targets(machine, PackageDatabase(machine)), []
+    for path in sorted({*targets, *selection.ancestors(targets)} - places.PARENTS - {""}):
+        with editor.locate(machine.root, path) as (directory, name):
+            copies.append(_describe(path, directory, name))
+    return copies
 
 
 def _describe(path: str, directory: int, name: str) -> EmptyCopy:

@@ -27,7 +27,7 @@ from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Boolean, Choice, Path, Paths, Words
 from mailha.cluster.cib import Cib, read
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.services import contents
@@ -240,19 +240,19 @@ def next_generation(call: Call, machine: Machine, node: str) -> int:
     directory = call.parameters["generation_dir"]
     timeout = call.time_left() * STEP_TIME_SHARE
     if directory:
-        _require_mount(machine, directory)
+        _require_mount(machine, directory, timeout)
         return increment_in_file(machine, directory, call.resource, node, minimum, timeout)
     if call.in_cluster:
         return increment_in_cluster(machine, call.resource, minimum, timeout)
     return minimum          # outside a cluster, no other node can be active
 
 
-def _require_mount(machine: Machine, directory: str) -> None:
+def _require_mount(machine: Machine, directory: str, timeout: float) -> None:
     """Raise errors.Failed if the directory for the generation is on the system disk.
 
     A counter on the system disk would count only the starts on this node.
     """
-    mount_point = mounts.mount_of(machine, directory).mount_point
+    mount_point = paths.locate(machine, directory, timeout).mount.mount_point
     # /var may be a separate file system, but it is as local as the root file system.
     if mount_point in ("/", mounts.mount_of(machine, STATE_DIRECTORY).mount_point):
         raise errors.Failed(f"generation_dir={directory} is on the system disk",

@@ -73,6 +73,7 @@ def selected(machine, listed):
 @remote("configuration.receive_accounts")
 @remote("configuration.remote_servers")
 @remote("skeleton.collect")
+@remote("skeleton.link_targets")
 @remote("skeleton.create")
 def empty_list(machine, **arguments):
     return []

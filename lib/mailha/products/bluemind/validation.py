@@ -8,7 +8,7 @@ from typing import Iterator
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
@@ -177,8 +177,8 @@ class BlueMindValidation(Validation):
             return
         for path in profile.OTHER_DATA:
             try:
-                if self._machine.files.exists(path) \
-                        and mounts.mount_of(self._machine, path).mount_point == "/":
+                mount = paths.locate(self._machine, path, disk_timeout(self._call)).mount
+                if mount.mount_point == "/" and self._machine.files.exists(path):
                     self._call.log.warning(
                         f"{path} is on this node's root file system, so its content will be "
                         "missing after a failover; mount it from the shared disk")

@@ -225,8 +225,7 @@ class CyrusValidation(Validation):
         if not self._call.parameters["require_mount"]:
             return
         try:
-            for path, source in self.data_paths():
-                self._refuse_root_disk(source, path, self.instance.data)
+            self._refuse_root_disk(self.instance.data)
         except errors.MailhaError as error:
             yield error
 

@@ -8,7 +8,7 @@ from typing import Iterator
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import paths
 from mailha.node.machine import Machine
 from mailha.products.kopano.configuration import ServiceConfiguration
 from mailha.products.kopano.group import configurations, installed_version, service
@@ -122,7 +122,8 @@ class KopanoValidation(Validation):
             for path in configuration.data_paths:
                 if configuration.value("attachment_storage", "") != "auto":
                     yield path, configuration.path
-                elif mounts.mount_of(self._machine, path).mount_point == "/":
+                elif paths.locate(self._machine, path,
+                                  disk_timeout(self._call)).mount.mount_point == "/":
                     self._call.log.warning(
                         f"{path} is on the node's root file system, and {configuration.path} has "
                         "attachment_storage = auto: if the database selects file storage, "

@@ -9,7 +9,7 @@ from typing import Mapping, Sequence
 from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Path
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import paths
 from mailha.node.commands import ChildFailed
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import SystemdUnavailable, Unit
@@ -71,7 +71,8 @@ class Postfix(MailServer):
         """Mount the shared queue. Raises errors.Failed."""
         [local_queue] = group.mount_points
         shared_queue = self.call.parameters["queue_dir"]
-        if mounts.mount_of(self.machine, shared_queue).mount_point == "/":
+        mount = paths.locate(self.machine, shared_queue, disk_timeout(self.call)).mount
+        if mount.mount_point == "/":
             raise errors.Failed(
                 f"{shared_queue} is on the root file system, but the queue must move with the mail",
                 remedy="mount the mail disk first, with a Filesystem resource and an order "

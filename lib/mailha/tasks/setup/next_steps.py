@@ -15,14 +15,19 @@ from mailha.site import survey
 from mailha.site.docker import engine
 from mailha.site.model import Pair
 
+AS_BEFORE = "as before, on the active node."
+
 TIMEOUT = 10.0
 """Timeout for reading imapd.conf, in seconds."""
 
 
 @remote("next_steps.realm")
 def realm(machine: Machine) -> str:
-    """Return the realm of the Cyrus passwords. If servername is not set, it is the host name."""
-    return CYRUS.accounts(machine, TIMEOUT).realm or os.uname().nodename
+    """Return the realm of the Cyrus passwords in sasldb; "" if Cyrus has them elsewhere."""
+    accounts = CYRUS.accounts(machine, TIMEOUT)
+    if not accounts.sasldb:
+        return ""
+    return accounts.realm or os.uname().nodename
 
 
 def advice(pair: Pair, *, is_kept: bool = False) -> list[tuple[str, str]]:
@@ -35,10 +40,11 @@ def advice(pair: Pair, *, is_kept: bool = False) -> list[tuple[str, str]]:
         or programs.EXIM in programs.rows_for_site(site.contents) else "")
     if engine.is_mail_server(site.contents):
         outgoing_note = " Its PTR record and your SPF record must match: outgoing mail uses it too."
-    user_advice = server.new_user if server else "as before, on the active node."
-    user_advice = user_advice.format(address=site.ip,
-                                     realm=shlex.quote(pair.active.call(realm))
-                                     if "{realm}" in user_advice else "")
+    user_advice = server.new_user if server else AS_BEFORE
+    sasl_realm = pair.active.call(realm) if "{realm}" in user_advice else ""
+    if "{realm}" in user_advice and not sasl_realm:
+        user_advice = AS_BEFORE
+    user_advice = user_advice.format(address=site.ip, realm=shlex.quote(sasl_realm))
     manual = f"mailha-{server.agent.name}" if server else "mailha"
     return [
         ("Status:", "'mailha status' shows at any time whether mail flows, and whether the other "

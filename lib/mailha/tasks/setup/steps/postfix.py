@@ -56,8 +56,14 @@ done"""
 
 
 def require_movable_queue(pair: Pair) -> None:
-    """Raise errors.Failed if a queue directory is a mount point: the agent mounts over it."""
+    """Raise errors.Failed if a queue directory is not a plain one: the agent mounts over it."""
     for node in pair.nodes:
+        if node.succeeds(["test", "-L", DEFAULT_QUEUE]):
+            raise errors.Failed(
+                f"{DEFAULT_QUEUE} on {node.name} is a symbolic link",
+                remedy="stop Postfix, replace the link with the directory to which it leads, and "
+                "start Postfix",
+            )
         if node.succeeds(["mountpoint", "-q", DEFAULT_QUEUE]):
             raise errors.Failed(
                 f"{DEFAULT_QUEUE} on {node.name} is a separate file system",
