@@ -36,6 +36,7 @@ class Node:
         self.server = Program("/usr/sbin/mariadbd", listens={SOCKET: self.script})
         self.unit = self.machine.systemd.add("mariadb.service", FakeUnit(program=self.server))
         self.parameters = {}
+        self.machine.children.answer(["my_print_defaults"])
         set_cluster_status(self.machine)
 
     def call(self, action, interval=0):
@@ -296,3 +297,15 @@ def test_binary_log_may_be_on_any_disk_of_the_cluster(node, directory, code):
     assert node.call("start") == (0, "")
     seen, reason = node.monitor()
     assert seen == code and ("the binary log does not move" in reason) == bool(code)
+
+
+def test_refused_login_does_not_hide_the_settings(node):
+    children = node.machine.children
+    children.answer(["mysql"], code=1, stderr=b"ERROR 1045 (28000): Access denied")
+    children.answer(["my_print_defaults"], code=2)
+    assert node.call("start") == (0, "")
+    code, reason = node.monitor()
+    assert code == 190 and "cannot read the database's settings" in reason
+    children.answer(["my_print_defaults"], stdout=b"--innodb_flush_log_at_trx_commit=2\n")
+    code, reason = node.monitor()
+    assert code == 190 and "a power cut loses" in reason

@@ -29,6 +29,17 @@ def node(settings, **files):
     return machine
 
 
+def mysql_node(settings):
+    """Return a machine whose programs answer as those of MySQL 8.0.33 do."""
+    machine = FakeMachine()
+    machine.children.answer(["my_print_defaults", "--mysqld"], code=2,
+                            stderr=b"my_print_defaults: [ERROR] unknown option '--mysqld'.\n")
+    machine.children.answer(["my_print_defaults", "--version"], stdout=b"Ver 8.0.33 for Linux")
+    machine.children.answer(["my_print_defaults", "mysqld", "server", "mysqld-8.0"],
+                            stdout="".join(f"--{line}\n" for line in settings.split()).encode())
+    return machine
+
+
 def dangers(machine, shared=()):
     settings = durability.read_configured_settings(machine)
     return [danger.setting for danger in durability.find_dangers(machine, settings, shared)]
@@ -59,8 +70,7 @@ def test_dangerous_setting_is_named_with_file_and_line(settings, expected):
 def test_binary_log_is_not_synced_by_default():
     machine = node("log_bin")
     assert dangers(machine) == ["sync_binlog = 0"], "the default, set in no file"
-    machine.files.remove("/usr/bin/mariadb")
-    assert dangers(machine) == [], "MySQL syncs it by default"
+    assert dangers(mysql_node("log_bin")) == [], "MySQL syncs it by default"
 
 
 def test_zfs_needs_no_doublewrite():
@@ -92,3 +102,34 @@ def test_setup_refuses_what_it_cannot_repair(settings, reason, remedy):
 
 def test_machine_without_a_database_has_no_such_settings():
     assert PRODUCT.dangers(FakeMachine(), None) == []
+
+
+@pytest.mark.parametrize("settings, expected", [
+    ("sync_binlog=0", ["sync_binlog = 0"]),
+    ("sync_binlog=0 disable-log-bin log_bin_index=/var/log/index", []),
+    ("innodb_doublewrite=DETECT_ONLY", ["innodb_doublewrite = DETECT_ONLY"]),
+    ("innodb_directories=/var/lib/mysql/a;/ssd", ["innodb_directories = /ssd"])])
+def test_settings_of_mysql_are_judged(settings, expected):
+    assert dangers(mysql_node(settings)) == expected
+
+
+def test_set_persist_overrides_the_files():
+    machine = mysql_node("sync_binlog=1 innodb_flush_log_at_trx_commit=2")
+    machine.files.put("/var/lib/mysql/mysqld-auto.cnf", b"""{"mysql_dynamic_variables": {
+        "sync_binlog": {"Value": "0"}, "innodb_flush_log_at_trx_commit": {"Value": "1"}}}""")
+    assert dangers(machine) == ["sync_binlog = 0 (mysqld-auto.cnf)"]
+
+
+def test_unreadable_settings_are_not_an_empty_answer():
+    machine = FakeMachine()
+    machine.children.answer(["my_print_defaults"], code=2, stderr=b"Fatal error in defaults")
+    with pytest.raises(errors.Failed, match="cannot read the database's settings: .*Fatal"):
+        PRODUCT.databases(machine)
+    assert "cannot be read" in PRODUCT.dangers(machine, None)[0].setting
+
+
+def test_target_of_a_linked_data_directory_moves(tmp_path):
+    machine = node("datadir=/db/\nlog_bin=/data/mysql/bin\nsync_binlog=1")
+    machine.root = str(tmp_path)
+    (tmp_path / "db").symlink_to("/data/mysql")
+    assert PRODUCT.databases(machine) == ["/data/mysql"]

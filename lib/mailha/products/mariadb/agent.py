@@ -222,12 +222,11 @@ def _check_settings(call: Call, machine: Machine) -> None:
 def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
     """Return the server's first dangerous setting and the remedy, or ("", "") if there is none.
 
-    If the settings or the CIB cannot be read, no danger is reported.
+    Raises errors.Degraded if the settings are unknown. Without the CIB, no directory is judged.
     """
     dangers: list[Danger] = []
+    settings = _read_settings(call, machine)
     try:
-        settings = durability.query_running_settings(machine, _socket(call, machine),
-                                                     call.time_left() / 4)
         # Passing "/" accepts every directory, so this finds dangerous values without the CIB.
         dangers = durability.find_dangers(machine, settings, ["/"])
         if not dangers:
@@ -241,6 +240,20 @@ def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
     return f"{dangers[0].setting}: {dangers[0].damage}", dangers[0].remedy
 
 
+def _read_settings(call: Call, machine: Machine) -> dict[str, str]:
+    """Ask the server for its settings, or else read its files. Raises errors.Degraded."""
+    try:
+        return durability.query_running_settings(machine, _socket(call, machine),
+                                                 call.time_left() / 4)
+    except errors.Failed as error:
+        call.log.info(f"{error.reason}; reading the configuration files instead")
+    try:
+        return durability.read_configured_settings(machine, call.time_left() / 8)
+    except errors.Failed as error:
+        unreadable = durability.unreadable_error(error)
+        raise errors.Degraded(unreadable.reason, remedy=unreadable.remedy) from None
+
+
 def _report_unresponsive(call: Call, machine: Machine, socket: str) -> None:
     """Raise errors.Degraded for an unresponsive server, and errors.Failed after the limit."""
     duration = _unresponsive_timer(call, machine).seconds()
@@ -251,7 +264,7 @@ def _report_unresponsive(call: Call, machine: Machine, socket: str) -> None:
 def _socket(call: Call, machine: Machine) -> str:
     """Return the socket of the server."""
     configured: str = call.parameters["socket"]
-    return configured or next(filter(machine.files.exists, database.SOCKETS), database.SOCKETS[0])
+    return configured or database.default_socket(machine)
 
 
 def _unresponsive_timer(call: Call, machine: Machine) -> FaultTimer:
@@ -295,7 +308,9 @@ multipath.
 
 monitor also reads the server's settings, after a start and then every ten minutes. It reports
 "degraded" (190) if a failover or a power cut would lose acknowledged mail: a binary or redo log
-that is not on the cluster's disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
+that is not on the cluster's disks, or innodb_flush_log_at_trx_commit=2. It changes nothing. If root
+needs a password, it uses /root/.my.cnf or /etc/mysql/debian.cnf, or else reads the configuration
+files. Settings that cannot be read at all are "degraded", too.
 
 stop succeeds when no process of the unit is left. It kills the processes shortly before its
 timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB recovers

@@ -103,6 +103,11 @@ def probe(machine: Machine, database: DatabaseAddress, timeout: float, *,
     raise last_error
 
 
+def default_socket(machine: Machine) -> str:
+    """Return the first of the usual sockets that exists, or else Debian's."""
+    return next(filter(machine.files.exists, SOCKETS), SOCKETS[0])
+
+
 def name_of(database: DatabaseAddress) -> str:
     """Format the name and address of the database for a message."""
     host = f"[{database.host}]" if ":" in database.host else database.host

@@ -10,13 +10,16 @@ Only `mailha setup` refuses such settings. In an existing cluster they are merel
 
 from __future__ import annotations
 
+import contextlib
+import json
 import os
 import re
-from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node import mounts, paths
+from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.services import contents
 
@@ -25,16 +28,23 @@ DEFAULT_DATADIR = "/var/lib/mysql"
 
 DIRECTORY_SETTINGS = {"log_bin": "the binary log", "innodb_log_group_home_dir": "the redo log",
                       "innodb_undo_directory": "the undo log",
-                      "innodb_data_home_dir": "a part of the data"}
+                      "innodb_data_home_dir": "a part of the data",
+                      "log_bin_index": "the index of the binary log",
+                      "innodb_doublewrite_dir": "the doublewrite buffer",
+                      # MySQL allows a table's DATA DIRECTORY only in these.
+                      "innodb_directories": "a part of the data"}
 """The settings that specify a directory, and what it holds. All must fail over with the data."""
+
+BINARY_LOG_FILES = ("log_bin", "log_bin_index")
+"""These of the DIRECTORY_SETTINGS name a file in the directory."""
 
 DANGEROUS_VALUES = {
     # 0 and 2 sync the log only once a second. 1 syncs it at every commit, and 3 even more often.
     "innodb_flush_log_at_trx_commit": ("0|2", "1"),
     # With a binary log, a commit depends on that log alone, so it must be synced every time.
     "sync_binlog": ("(?!1$).*", "1"),
-    "innodb_doublewrite": ("0|off|false", "1"),
-    "innodb_flush_method": ("nosync", "fsync"),
+    "innodb_doublewrite": ("0|off|false|detect_only", "1"),
+    "innodb_flush_method": ("nosync|littlesync", "fsync"),
 }
 """For each setting, a pattern that matches the dangerous values, and a safe value."""
 
@@ -54,6 +64,12 @@ FILESYSTEM_AGENT = "ocf:heartbeat:Filesystem"
 FILES = ("/etc/my.cnf", "/etc/mysql/my.cnf")
 """The configuration files, in the order in which they are read. They include others."""
 
+PERSISTED = "mysqld-auto.cnf"
+"""MySQL's SET PERSIST writes this file in the data directory. It overrides all other files."""
+
+LOGIN_FILES = ("/root/.my.cnf", "/etc/mysql/debian.cnf")
+"""These files may have a login for a server on which root needs a password."""
+
 QUERY = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})".format(", ".join(
     f"'{name}'"
     for name in ("datadir", "log_bin_basename", *DIRECTORY_SETTINGS, *DANGEROUS_VALUES)))
@@ -72,33 +88,88 @@ class Danger(NamedTuple):
 
 # Reading the settings. They are keyed by name; log_bin is the path of the binary log, or OFF.
 
-def read_configured_settings(machine: Machine) -> dict[str, str]:
-    """Return the server's settings from the configuration files. Raises errors.Failed."""
-    output = machine.children.run(["my_print_defaults", "--mysqld"], timeout=TIMEOUT).stdout
+def read_configured_settings(machine: Machine, timeout: float = TIMEOUT) -> dict[str, str]:
+    """Return the settings with which the server would start. Raises errors.Failed."""
+    try:
+        # Unlike MySQL, MariaDB does not sync the binary log by default.
+        return {"sync_binlog": "0", **_print_defaults(machine, ["--mysqld"], timeout)}
+    except ChildFailed as error:
+        if b"unknown option" not in error.stderr:
+            raise
+    # This is MySQL. Since 8.0, the program has the server's version, and the binary log is on.
+    version = machine.children.run(["my_print_defaults", "--version"], timeout=timeout).stdout
+    groups, settings = ["mysqld", "server"], {}
+    release = re.search(r"Ver (\d+\.\d+)\.\d", os.fsdecode(version))
+    if release:
+        groups.append(f"mysqld-{release[1]}")
+        settings["log_bin"] = "binlog"
+    settings.update(_print_defaults(machine, groups, timeout))
+    if _normalize(settings.get("persisted_globals_load", "ON")) != "off":
+        settings.update(_read_persisted(machine, settings, timeout))
+    return settings
+
+
+def unreadable_error(cause: errors.Failed) -> errors.Failed:
+    """Return the error to report if read_configured_settings() has failed."""
+    return errors.Failed(
+        f"cannot read the database's settings: {cause.reason}",
+        remedy=cause.remedy or "correct the file; 'my_print_defaults mysqld' must show no error")
+
+
+def _print_defaults(machine: Machine, arguments: Sequence[str], timeout: float) -> dict[str, str]:
+    output = machine.children.run(["my_print_defaults", *arguments], timeout=timeout).stdout
     return dict(_parse_option(line[2:]) for line in output.decode("utf-8", "replace").splitlines()
                 if line.startswith("--"))
 
 
+def _read_persisted(machine: Machine, settings: Mapping[str, str],
+                    timeout: float) -> dict[str, str]:
+    """Return the settings of SET PERSIST. The standby has none. Raises errors.Failed."""
+    path, persisted = os.path.join(settings.get("datadir", DEFAULT_DATADIR), PERSISTED), {}
+
+    def read() -> bytes:
+        return machine.files.read(path) if machine.files.exists(path) else b""
+
+    def collect(section: dict[str, Any]) -> dict[str, Any]:
+        # The names and the depth of the sections differ between releases.
+        for name, entry in section.items():
+            if isinstance(entry, dict) and "Value" in entry:
+                persisted[name] = str(entry["Value"])
+        return section
+
+    try:
+        json.loads(paths.access_in_child(machine, path, read, timeout) or "{}", object_hook=collect)
+    except ValueError:
+        raise errors.Failed(f"{path} is not valid JSON") from None
+    return persisted
+
+
 def query_running_settings(machine: Machine, socket: str, timeout: float) -> dict[str, str]:
-    """Query the settings of the running server on this socket, as root. Raises errors.Failed."""
+    """Query the settings of the running server on this socket. Raises errors.Failed."""
     client = "mariadb" if machine.files.exists(MARIADB_CLIENT) else "mysql"
-    output = machine.children.run(
-        [client, "--no-defaults", "--batch", "--skip-column-names", "--user=root",
-         f"--socket={socket}", f"--execute={QUERY}"], timeout=timeout).stdout
-    settings = dict(line.split("\t", 1) for line in output.decode("utf-8", "replace").splitlines()
-                    if "\t" in line)
-    if settings.get("log_bin") == "ON":
-        settings["log_bin"] = settings.get("log_bin_basename", "")
-    return settings
+    logins = [["--no-defaults", "--user=root"]]
+    logins += [[f"--defaults-file={path}"] for path in LOGIN_FILES if machine.files.exists(path)]
+    for login in logins:
+        result = machine.children.run(
+            [client, *login, "--batch", "--skip-column-names", "--host=localhost",
+             "--protocol=socket", f"--socket={socket}", f"--execute={QUERY}"],
+            timeout=timeout / len(logins), accept=range(256))
+        lines = result.stdout.decode("utf-8", "replace").splitlines()
+        settings = dict(line.split("\t", 1) for line in lines if "\t" in line)
+        if result.code == 0 and settings:
+            if settings.get("log_bin") == "ON":
+                settings["log_bin"] = settings.get("log_bin_basename", "")
+            return settings
+    raise errors.Failed(f"the server at {socket} has not reported its settings")
 
 
 def _parse_option(text: str) -> tuple[str, str]:
     """Return the name and value of an option. The name may be written with "-" or "_"."""
     name, _, value = text.partition("=")
     name = name.strip().replace("-", "_").removeprefix("loose_")
-    if name.startswith("skip_"):
-        return name[len("skip_"):], "OFF"
-    return name, value.strip().strip("\"'")
+    if name.startswith(("skip_", "disable_")):
+        return name.partition("_")[2], "OFF"
+    return name.removeprefix("enable_"), value.strip().strip("\"'")
 
 
 # Dangerous settings
@@ -111,26 +182,40 @@ def find_dangers(machine: Machine, settings: Mapping[str, str],
     """
     data_directory = settings.get("datadir", DEFAULT_DATADIR).rstrip("/")
     dangers = []
-    for name, content in DIRECTORY_SETTINGS.items():
-        path = settings.get(name, "")
-        if path.startswith("/") and not _is_in(machine, path, [data_directory, *shared]):
+    for name, path in _paths(settings):
+        if not _is_in(machine, path, [data_directory, *shared]):
             dangers.append(Danger(
                 _format_setting(machine, name, path),
-                f"{content} does not move with the data, so {FAILOVER_DAMAGE}",
+                f"{DIRECTORY_SETTINGS[name]} does not move with the data, so {FAILOVER_DAMAGE}",
                 "write 'log_bin = mysql-bin', which is in the data directory, and restart the "
                 "database" if name == "log_bin" else "stop the database, move these files to "
                 f"{data_directory}, remove the line, and start the database"))
     for name, (dangerous, safe) in DANGEROUS_VALUES.items():
-        # Unlike MySQL, MariaDB does not sync the binary log by default.
-        default = "0" if name == "sync_binlog" and machine.files.exists(MARIADB_CLIENT) else safe
-        value = settings.get(name, default)
-        if re.fullmatch(dangerous, value, re.IGNORECASE) and not (
+        if re.fullmatch(dangerous, settings.get(name, safe), re.IGNORECASE) and not (
                 name == "sync_binlog" and settings.get("log_bin", "OFF") == "OFF"
                 or name == "innodb_doublewrite" and machine.files.exists(ZFS)):
-            dangers.append(Danger(
-                _format_setting(machine, name, value), POWER_CUT_DAMAGE,
-                f"write '{name} = {safe}' in the [mysqld] section, and restart the database"))
+            dangers.append(_value_danger(machine, settings, name, safe))
     return dangers
+
+
+def _value_danger(machine: Machine, settings: Mapping[str, str], name: str, safe: str) -> Danger:
+    """Describe a dangerous value. The remedy depends on where it is set."""
+    with contextlib.suppress(errors.Failed):
+        if _read_persisted(machine, settings, TIMEOUT).get(name) == settings[name]:
+            return Danger(f"{name} = {settings[name]} ({PERSISTED})", POWER_CUT_DAMAGE,
+                          f"run 'RESET PERSIST {name}' in mysql, and restart the database")
+    return Danger(_format_setting(machine, name, settings[name]), POWER_CUT_DAMAGE,
+                  f"write '{name} = {safe}' in the [mysqld] section, and restart the database")
+
+
+def _paths(settings: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield the absolute paths in the DIRECTORY_SETTINGS, each after the name of its setting."""
+    for name in DIRECTORY_SETTINGS:
+        if name in BINARY_LOG_FILES and settings.get("log_bin", "OFF") == "OFF":
+            continue
+        for path in settings.get(name, "").split(";"):
+            if path.startswith("/"):
+                yield name, path
 
 
 def cluster_directories(machine: Machine, cib: Cib) -> list[str]:
@@ -142,9 +227,8 @@ def cluster_directories(machine: Machine, cib: Cib) -> list[str]:
 
 def outside_directories(machine: Machine, settings: Mapping[str, str]) -> list[str]:
     """Return the configured directories (DIRECTORY_SETTINGS) outside the data directory."""
-    directories = [os.path.dirname(settings[name]) if name == "log_bin"
-                   else settings[name].rstrip("/")
-                   for name in DIRECTORY_SETTINGS if settings.get(name, "").startswith("/")]
+    directories = [os.path.dirname(path) if name in BINARY_LOG_FILES else path.rstrip("/")
+                   for name, path in _paths(settings)]
     return [directory for directory in dict.fromkeys(directories)
             if not _is_in(machine, directory, [settings.get("datadir", DEFAULT_DATADIR)])]
 
@@ -157,16 +241,14 @@ def tables_elsewhere(machine: Machine, data_directory: str) -> list[str]:
 
 
 def _is_in(machine: Machine, path: str, directories: Sequence[str]) -> bool:
-    """Return True if the path is in one of the directories, possibly through a symbolic link."""
-    def inside(candidate: str) -> bool:
-        return any(mounts.is_at_or_below(candidate, directory) for directory in directories)
-
-    if inside(path):
+    """Return True if the path leads into one of the directories."""
+    if "/" in directories:
         return True
-    try:
-        return inside(paths.resolve(machine, path, timeout=TIMEOUT))
-    except errors.MailhaError:
-        return False
+    with contextlib.suppress(errors.Failed):        # a dead disk has its own finding
+        locations = paths.locate_each(machine, [path, *directories], TIMEOUT)
+        path = locations[path].path
+        directories = [locations[directory].path for directory in directories]
+    return any(mounts.is_at_or_below(path, directory) for directory in directories)
 
 
 # The location of a setting

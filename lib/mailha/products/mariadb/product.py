@@ -3,16 +3,24 @@
 
 from __future__ import annotations
 
-from typing import Iterable, Sequence
+import contextlib
+from typing import Iterable, Mapping, Sequence
 
 from mailha.cluster.cib import Cib
 from mailha.common import errors
+from mailha.node import paths
+from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.products.mariadb import durability
+from mailha.products.mariadb import database, durability
 from mailha.products.mariadb.agent import AGENT, SERVICE
 from mailha.products.mariadb.durability import Danger
 from mailha.products.product import ManagedResource, Product
+
+QUERY_TIMEOUT = 60.0
+
+SERVERS = ("/usr/sbin/mariadbd", "/usr/sbin/mysqld", "/usr/libexec/mysqld")
+"""One of these programs exists if the server is installed."""
 
 
 class MariadbProduct(Product):
@@ -27,11 +35,28 @@ class MariadbProduct(Product):
     def databases(self, machine: Machine) -> list[str]:
         """Return the directories that hold the data and the logs that the data depends on.
 
-        Raises errors.Failed for settings that lose acknowledged mail and must be changed first.
+        Raises errors.Failed for settings that cannot be read, or that lose acknowledged mail.
         """
-        settings = self._settings(machine)
-        directories = [settings.get("datadir", durability.DEFAULT_DATADIR)]
-        outside = durability.outside_directories(machine, settings)
+        try:
+            configured = durability.read_configured_settings(machine)
+        except errors.Failed as error:
+            raise durability.unreadable_error(error) from None
+        # The files decide after a failover. Only the server knows the options of its unit.
+        running = configured
+        with contextlib.suppress(errors.Failed):
+            socket = configured.get("socket") or database.default_socket(machine)
+            running = durability.query_running_settings(machine, socket, QUERY_TIMEOUT)
+        configured.setdefault("datadir", running.get("datadir", durability.DEFAULT_DATADIR))
+        directories = self._directories(machine, configured) + self._directories(machine, running)
+        return list(dict.fromkeys(directories))
+
+    def _directories(self, machine: Machine, settings: Mapping[str, str]) -> list[str]:
+        """Return the result of databases() for one set of settings, without symbolic links."""
+        named = [settings.get("datadir", durability.DEFAULT_DATADIR),
+                 *durability.outside_directories(machine, settings)]
+        locations = paths.locate_each(machine, named, durability.TIMEOUT)
+        data_directory, *outside = (locations[path].path for path in named)
+        directories = [data_directory]
         if outside:
             # Take only directories that the database owns: /var/log/mysql, but not /var/log.
             output = machine.children.run(
@@ -49,20 +74,19 @@ class MariadbProduct(Product):
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[Danger]:
         """Return the settings in its configuration files that could lose acknowledged mail."""
-        settings = self._settings(machine)
+        try:
+            settings = durability.read_configured_settings(machine)
+        except errors.Failed as error:
+            if isinstance(error, ChildMissing) and not any(map(machine.files.exists, SERVERS)):
+                return []
+            return [Danger(f"settings that cannot be read ({error.reason})",
+                           "a setting that loses acknowledged mail would not be noticed",
+                           durability.unreadable_error(error).remedy)]
         # Without a cluster it is not known yet which directories will fail over, so pass "/" to
         # accept all of them.
         return durability.find_dangers(machine, settings,
                                        durability.cluster_directories(machine, cib) if cib
                                        else ["/"])
-
-    @staticmethod
-    def _settings(machine: Machine) -> dict[str, str]:
-        """Return the settings in the configuration files, or {} if MariaDB is not installed."""
-        try:
-            return durability.read_configured_settings(machine)
-        except errors.MailhaError:
-            return {}
 
 
 PRODUCT = MariadbProduct(
