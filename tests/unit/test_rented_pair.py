@@ -21,10 +21,12 @@ from mailha.console.questions import Questions
 from mailha.products.product import Primitive
 from mailha.site import address_move, model
 from mailha.site.patch import Patch
+from mailha.steps.corosync import CommonNetwork
 from mailha.tasks.setup import routed_questions
 from mailha.tasks.setup.steps.routed import SENT_AWAY
 
 PUBLIC = "198.51.100.100"
+PRIVATE = CommonNetwork(ipaddress.IPv4Network("10.0.0.0/24"), ())
 DAY = 86400
 
 
@@ -162,19 +164,19 @@ def test_own_public_address_of_a_machine_is_refused():
     pair = rented_machines()
     with pair.nodes() as nodes:
         questions = Questions(pair.alice, {"address-command": COMMAND})
-        problem = routed_questions.validate_outside(questions, nodes, pair.alice.address, "")
+        problem = routed_questions.validate_outside(questions, nodes, pair.alice.address, PRIVATE)
     assert "alice needs that address" in problem
 
 
 def test_dialogue_lets_a_mistyped_address_and_command_be_corrected(monkeypatch):
-    pair, private = rented_pair(), ipaddress.IPv4Network("10.0.0.0/24")
+    pair = rented_pair()
     typed = iter(["n", "y", "/missing", COMMAND, "3min", ""])
     monkeypatch.setattr("mailha.console.questions.read", lambda *arguments: next(typed))
     with pair.nodes() as nodes:
         questions = Questions(pair.alice, None)
-        assert routed_questions.validate_outside(questions, nodes, "10.0.1.7", str(private))
-        assert not routed_questions.validate_outside(questions, nodes, PUBLIC, str(private))
-        mover = routed_questions.ask(questions, model.Pair(pair.site, *nodes), private, reuse=False)
+        assert routed_questions.validate_outside(questions, nodes, "10.0.1.7", PRIVATE)
+        assert not routed_questions.validate_outside(questions, nodes, PUBLIC, PRIVATE)
+        mover = routed_questions.ask(questions, model.Pair(pair.site, *nodes), PRIVATE, reuse=False)
     assert list(mover.parameters.values()) == [pair.site.ip, COMMAND, "3min", "true"]
 
 

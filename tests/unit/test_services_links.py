@@ -6,6 +6,8 @@ from types import SimpleNamespace
 import pytest
 from fake_machine import FakeMachine
 
+from mailha.products.cyrus.product import PRODUCT as CYRUS
+from mailha.products.product import Volume
 from mailha.services import synchronous, validation
 from mailha.services.service import Service
 
@@ -61,3 +63,12 @@ def test_data_path_is_judged_by_its_target(tmp_path, monkeypatch, link, target, 
 def test_attachments_behind_a_link_to_nfs_need_no_chattr(tmp_path):
     machine = machine_with_link(tmp_path, f"{DATA}/store", "/nas/store")
     assert synchronous.enable(machine, f"{DATA}/store", 2, 10) and not machine.children.ran
+
+
+def test_cyrus_on_two_disks_gets_only_its_own_paths(tmp_path):
+    machine = machine_with_link(tmp_path, "/opt/store", "/data/store")
+    imapd = f"configdirectory: {DATA}\npartition-default: /opt/store\n"
+    machine.files.put("/etc/imapd.conf", imapd.encode())
+    volumes = [Volume("/dev/a", "/a", [DATA]), Volume("/dev/b", "/b", ["/data", "/srv"])]
+    storage, _ = CYRUS.resources(machine, volumes, [])
+    assert storage.parameters["device"] == f"{DATA}=/dev/a /opt/store=/dev/b"

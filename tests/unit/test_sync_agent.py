@@ -326,10 +326,10 @@ def test_generation_must_not_be_on_the_system_disk(tmp_path: Path, mounted: str,
     table.write_text("1 0 8:1 / / rw - ext4 /dev/sda1 rw\n"
                      f"2 1 8:2 / {mounted} rw - ext4 /dev/sdb1 rw\n")
     if is_valid:
-        agent._require_mount(Machine(str(tmp_path)), "/var/spool/cyrus")
+        agent._require_mount(Machine(str(tmp_path)), "/var/spool/cyrus", 60)
         return
     with pytest.raises(errors.Failed, match="is on the system disk"):
-        agent._require_mount(Machine(str(tmp_path)), "/var/spool/cyrus")
+        agent._require_mount(Machine(str(tmp_path)), "/var/spool/cyrus", 60)
 
 
 def test_generation_rises_even_on_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -94,7 +94,8 @@ silently create an empty directory.</longdesc>
 <parameter name="require_mount" required="0" reloadable="1">
 <longdesc lang="en">start fails unless data_dir is a mount point or contains the file .mailha-data. If data_dir is a
 directory on a larger disk, create that file while the disk is mounted. Set to false only if the
-data is on the node's local disk.</longdesc>
+data is on the node's local disk. Data within a directory that site-mounts mounts need no such
+file.</longdesc>
 <shortdesc lang="en">require that data_dir is mounted</shortdesc>
 <content type="boolean" default="true" />
 </parameter>

@@ -43,7 +43,9 @@ multipath.
 
 monitor also reads the server's settings, after a start and then every ten minutes. It reports
 "degraded" (190) if a failover or a power cut would lose acknowledged mail: a binary or redo log
-that is not on the cluster's disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
+that is not on the cluster's disks, or innodb_flush_log_at_trx_commit=2. It changes nothing. If root
+needs a password, it uses /root/.my.cnf or /etc/mysql/debian.cnf, or else reads the configuration
+files. Settings that cannot be read at all are "degraded", too.
 
 stop succeeds when no process of the unit is left. It kills the processes shortly before its
 timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB recovers

@@ -70,7 +70,7 @@ def require(machine: Machine, directory: str, *, timeout: float) -> str:
     name = f"'{directory}'" if real_path == directory \
         else f"'{directory}' (resolves to '{real_path}')"
     if mount.mount_point != real_path and not _is_marked(machine, real_path, timeout) \
-            and not _moves_with_site(machine, table, real_path, timeout):
+            and not _moves_with_site(machine, table, directory, real_path, timeout):
         alternative = "" if mount.mount_point == "/" \
             else f", or, if this is the data disk, create '{real_path}/{MARKER}'"
         raise NotMounted(
@@ -96,24 +96,27 @@ def require(machine: Machine, directory: str, *, timeout: float) -> str:
     return mount.mount_point
 
 
-def _moves_with_site(machine: Machine, table: mounts.MountTable, path: str, timeout: float) -> bool:
-    """Return True if a path exists in a directory that is mounted from the mail disk."""
-    mount = table.find(path)
+def _moves_with_site(machine: Machine, table: mounts.MountTable, directory: str, real_path: str,
+                     timeout: float) -> bool:
+    """Return True if a directory is within one that site-mounts has mounted from the mail disk."""
+    def has_data() -> bytes:
+        # An empty directory that no link leads to may be the mount point of another disk.
+        is_linked = real_path != mounts.normalize_path(directory)
+        found = machine.files.exists(real_path) if is_linked else machine.files.names(real_path)
+        return b"yes" if found else b"no"
+
+    mount = table.find(real_path)
     if mount.mount_point not in contents.directories(machine):
         return False
     disk = table.find(contents.read(machine).mounts[mount.mount_point])
     return mount.device == disk.device != table.find("/").device \
-        and _contains(machine, *os.path.split(path), timeout)
+        and paths.access_in_child(machine, real_path, has_data, timeout) == b"yes"
 
 
 def _is_marked(machine: Machine, directory: str, timeout: float) -> bool:
     """Return True if the directory contains MARKER."""
-    return _contains(machine, directory, MARKER, timeout)
-
-
-def _contains(machine: Machine, directory: str, name: str, timeout: float) -> bool:
     def marker() -> bytes:
-        return b"yes" if machine.files.exists(os.path.join(directory, name)) else b"no"
+        return b"yes" if machine.files.exists(os.path.join(directory, MARKER)) else b"no"
 
     try:
         return paths.access_in_child(machine, directory, marker, timeout) == b"yes"

@@ -17,7 +17,8 @@ REQUIRE_MOUNT = Parameter(
     long="""\
 start fails unless data_dir is a mount point or contains the file .mailha-data. If data_dir is a
 directory on a larger disk, create that file while the disk is mounted. Set to false only if the
-data is on the node's local disk.""")
+data is on the node's local disk. Data within a directory that site-mounts mounts need no such
+file.""")
 
 MANUAL_NODE = Parameter(
     "manual_node", Name(), default="", reloadable=True,

@@ -3,11 +3,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Collection, Iterable, Sequence
 
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
@@ -105,6 +106,8 @@ class CyrusProduct(Product):
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
         """Return the resources for the storage check and for Cyrus."""
+        if len(volumes) > 1:
+            volumes = _with_paths_of_cyrus(machine, volumes)
         return [storage(volumes, {}), self.primitive()]
 
 
@@ -129,6 +132,21 @@ def storage(volumes: Sequence[Volume], parameters: dict[str, str]) -> Primitive:
         f"{directory}={volume.device}" for volume in volumes for directory in volume.directories)
     return Primitive("cyrus_storage", "ocf:mailha:cyrus-storage", operations(storage_agent.AGENT),
                      {**parameters, "device": devices})
+
+
+def _with_paths_of_cyrus(machine: Machine, volumes: Sequence[Volume]) -> list[Volume]:
+    """Give each disk the paths in imapd.conf that lead to it. cyrus-storage knows no others."""
+    imapd = config_reader.read_imapd(machine, CONFIGURATION, DISK_TIMEOUT)
+    locations = paths.locate_each(machine, [use.path for use in imapd.uses], DISK_TIMEOUT)
+    result = []
+    for volume in volumes:
+        held = []
+        for path, (real, _) in locations.items():
+            for directory in volume.directories:
+                if mounts.is_at_or_below(real, directory):
+                    held.append(directory if real == path else path)
+        result.append(replace(volume, directories=list(dict.fromkeys(held))))
+    return result
 
 
 def _values(resource: ManagedResource, parameter: str) -> list[str]:

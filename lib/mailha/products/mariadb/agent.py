@@ -229,7 +229,7 @@ def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
     try:
         # Passing "/" accepts every directory, so this finds dangerous values without the CIB.
         dangers = durability.find_dangers(machine, settings, ["/"])
-        if not dangers:
+        if not dangers and durability.outside_directories(machine, settings):
             shared = durability.cluster_directories(machine,
                                                     cib.read(machine, call.time_left() / 4))
             dangers = durability.find_dangers(machine, settings, shared)

@@ -25,7 +25,9 @@ from mailha.steps.corosync import CommonNetwork
 COMMAND, TEST, TIMEOUT = "address-command", "address-test", "address-timeout"
 
 
-def validate_outside(questions: Questions, nodes: Sequence[Node], ip: str, link: CommonNetwork) -> str:
+def validate_outside(
+    questions: Questions, nodes: Sequence[Node], ip: str, link: CommonNetwork
+) -> str:
     """Return the problem with an address outside the common network, "" if a command moves it."""
     address, problem = ipaddress.IPv4Address(ip), f"that is not in {link}"
     if link.network is None:
@@ -57,9 +59,7 @@ def interface(nodes: Sequence[Node]) -> str:
     return first
 
 
-def ask(
-    questions: Questions, pair: Pair, link: CommonNetwork, *, reuse: bool
-) -> Primitive | None:
+def ask(questions: Questions, pair: Pair, link: CommonNetwork, *, reuse: bool) -> Primitive | None:
     """Return the resource that moves the main address; None if the network needs none."""
     site = pair.site
     if link.has(site.ip) and not questions.given("").get(COMMAND):
