@@ -21,7 +21,10 @@ SITE_MOUNTS = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mounts {AGENTS}/site
 
 FINDINGS = f"""cd {LIBRARY}/..; python3 -c "
 import time
-from mailha.products.cyrus.product import AGENT, Call, Machine, validation
+from mailha.agent.declaration import Call
+from mailha.node.machine import Machine
+from mailha.products.cyrus import validation
+from mailha.products.cyrus.agent import AGENT
 call = Call(AGENT, 'start', dict(OCF_RESOURCE_INSTANCE='cyrus'), time.monotonic)
 print(*validation.CyrusValidation(call, Machine()).configuration())"
 """

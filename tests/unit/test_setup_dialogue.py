@@ -17,6 +17,7 @@ from scripted_node import ScriptedNode
 from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.questions import Question, Questions
+from mailha.steps.corosync import CommonNetwork
 from mailha.tasks import joining
 from mailha.tasks.setup import address_questions, consent
 from mailha.tasks.setup.site_questions import SiteQuestions
@@ -113,7 +114,7 @@ def test_ipv6_is_not_passed_over_in_silence(typed, capsys, own, answers, chosen,
         [{"ifname": "eth0", "addr_info": [{"local": ip, "prefixlen": 64}]}])}) for ip in own]
     typed(str(answers))
     questions = Questions(FakeMachine(), answers if isinstance(answers, dict) else None)
-    link = SimpleNamespace(network=ipaddress.ip_network("192.0.2.0/24"), cards=[])
+    link = CommonNetwork(ipaddress.ip_network("192.0.2.0/24"), ())
     address_questions.ask(terminal.standard(), questions, nodes, link, "mail",
                           SimpleNamespace(address=""))
     stderr = capsys.readouterr().err

@@ -40,6 +40,7 @@ def running(*more):
     """Return a manually configured pair. more: further actions that Pacemaker would run."""
     document = configuration(resources=MAIL)
     outputs = {"ip -json": "[]", "--scope configuration": document.decode(),
+               "test -L": errors.Failed("no"),
                "mountpoint": errors.Failed("no"), "list-unit-files": "postfix.service enabled"}
     site = model.site_from_configuration(cib.parse(document), Contents())
     return model.Pair(site, ScriptedNode("bob", {
@@ -77,6 +78,7 @@ def test_nothing_is_changed_if_another_resource_would_move():
 
 @pytest.mark.parametrize("outputs, why", [
     ({"sh postconf": errors.Failed("")}, "Postfix is not installed on alice"),
+    ({"test -L": "yes"}, "/var/spool/postfix on alice is a symbolic link"),
     ({"mountpoint": "yes"}, "/var/spool/postfix on alice is a separate file system")])
 def test_node_that_cannot_run_postfix_is_refused(outputs, why):
     pair = running()
