@@ -24,7 +24,7 @@ FILES = ("steps/*.py", "tasks/**/*.py", "pair/*.py", "site/**/*.py", "flow/*.py"
 CALL = re.compile(r"""
     (.*\.)?(unlink|rmdir|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge
             |rsync|erase|make_file_system|create_metadata|is_same_disk|allow_erasing|rewrite
-            |run_editor)
+            |run_editor|pwrite)
     | .*\.(remove|edit|delete) | (os|.*files)\.replace
     | shutil\.(copy.*|move) | data\.copy | proofs\.record
     | editing\.replace_lines | keys\.revoke
@@ -70,6 +70,8 @@ def destroys(node, module):
         if CALL.fullmatch(name) and not touches_only_own_files(node, module) \
                 or name.endswith("open") and re.search(r"'(w|r\+)b?'|O_TRUNC", ast.unparse(node)):
             return True
+    if isinstance(node, ast.Attribute) and node.attr == "overwrite_start":      # for Node.call()
+        return True
     if isinstance(node, ast.JoinedStr) and COMMAND.search("".join(constants(node.values))):
         return True
     if isinstance(node, ast.List) and COMMAND.search(" ".join(constants(node.elts))):

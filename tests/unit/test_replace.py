@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-import subprocess
+import os
 from types import SimpleNamespace
 
 import pytest
@@ -31,14 +31,18 @@ def test_new_disks_are_written_only_for_the_replaced_node(node):
 class Files(SimpleNamespace):
     """A node whose disks are files."""
 
+    def succeeds(self, argv):
+        return os.path.exists(argv[-1])
+
     def run(self, argv):
-        if argv[0] == "blockdev":
-            argv = ["stat", "-c", "%s", argv[-1]]
-        argv = [word for word in argv if word != "iflag=direct"]
-        return subprocess.run(argv, check=True, capture_output=True).stdout
+        return os.path.getsize(argv[-1])
+
+    def call(self, function, **arguments):
+        return function(None, **arguments)
 
 
-def test_the_disk_of_the_surviving_copy_is_refused_by_its_last_block(tmp_path):
+def test_the_disk_of_the_surviving_copy_is_refused_by_its_last_block(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "O_DIRECT", 0)      # tmpfs may lack it
     for name, last in (("own", b"1"), ("same", b"1"), ("old copy", b"2")):
         (tmp_path / name).write_bytes(b"mail" * 2048 + last * 4096)
     pair = Pair(SimpleNamespace(active="alice", backing={"alice": [str(tmp_path / "own")]}),

@@ -11,7 +11,6 @@ from scripted_node import ScriptedNode
 
 from mailha.common import errors
 from mailha.node.drbd import parse
-from mailha.pair.node import ProgramResult
 from mailha.site.model import backing_disks
 from mailha.steps import drbd
 from mailha.steps.corosync import CommonNetwork, NetworkCard
@@ -29,10 +28,7 @@ class Machine(ScriptedNode):
 
     def __init__(self, name, code="0x08040b", *, speed="1000", seconds="0.1"):
         super().__init__(name, {"--version": f"DRBD_KERNEL_VERSION_CODE={code}", "/speed": speed})
-        self._summary = f"67108864 bytes (67 MB, 64 MiB) copied, {seconds} s, 1 MB/s"
-
-    def attempt(self, argv, **options):
-        return ProgramResult(0, "", self._summary) if argv[0] == "dd" else super().attempt(argv)
+        self.outputs["read_speed"] = 64 / float(seconds)
 
 
 @pytest.mark.parametrize("codes, error", [

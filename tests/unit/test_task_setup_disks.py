@@ -67,7 +67,7 @@ def test_shared_disk_is_not_mirrored():
 def test_disk_stays_empty_if_the_standby_cannot_read_it():
     pair = FakePair()
     medium = disks.add_shared(pair, "/dev/mapper/san0")
-    pair.bob.children.answer(["dd"], code=1, stderr=b"Input/output error")
-    with pytest.raises(errors.Failed, match="on bob: Input/output error"):
+    pair.bob.disks["/dev/mapper/san0"].is_readable = False
+    with pytest.raises(errors.Failed, match="on bob: .*Input/output error"):
         prepare(pair)
     assert not medium.start and not medium.tags

@@ -1,19 +1,28 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Check whether a disk without a known signature contains data.
+"""Read and write the blocks of a disk, and check whether one without a signature contains data.
 
 Encrypted data and lost partitions have no signature. So a disk counts as empty only after all of it
 has been read.
+
+dd is not used, because that of uutils fails with O_DIRECT.
 """
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import hashlib
+import mmap
 import os
 import time
-from typing import NamedTuple
+from typing import Iterator, NamedTuple
 
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
+
+BLOCK_SIZE = 4096
+"""A multiple of the sector size of every disk, in bytes."""
 
 CHUNK_SIZE = 4 << 20
 """The size of one read, in bytes."""
@@ -87,3 +96,48 @@ def fingerprint(machine: Machine, path: str) -> str:
 
 def _sample_positions(size: int) -> list[int]:
     return [*range(0, size, max(SAMPLE_SIZE, size // SAMPLES)), max(0, size - SAMPLE_SIZE)]
+
+
+@remote("blocks.read_block")
+def read_block(machine: Machine, path: str, number: int = 0) -> str:
+    """Return one block from the disk itself, in hexadecimal. Raises errors.Failed."""
+    with _open_direct(path, os.O_RDONLY, BLOCK_SIZE) as (file, buffer):
+        length = os.preadv(file, [buffer], number * BLOCK_SIZE)
+        return buffer[:length].hex()
+
+
+@remote("blocks.overwrite_start")
+def overwrite_start(machine: Machine, path: str, size: int, data: str = "") -> None:
+    """Write `size` bytes to a disk: the hexadecimal data, and then zeros. Raises errors.Failed."""
+    with _open_direct(path, os.O_WRONLY, size) as (file, buffer):
+        buffer.write(bytes.fromhex(data))
+        if os.pwrite(file, buffer, 0) < size:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        os.fsync(file)
+
+
+@remote("blocks.read_speed")
+def read_speed(machine: Machine, path: str, mebibytes: int) -> float | None:
+    """Return the MiB/s at which the start of a disk is read; None if it cannot be read."""
+    try:
+        with _open_direct(path, os.O_RDONLY, 1 << 20) as (file, buffer):
+            began = time.monotonic()
+            length = sum(os.readv(file, [buffer]) for _ in range(mebibytes))
+            return length / (1 << 20) / (time.monotonic() - began)
+    except errors.Failed:
+        return None
+
+
+@contextlib.contextmanager
+def _open_direct(path: str, mode: int, size: int) -> Iterator[tuple[int, mmap.mmap]]:
+    """Yield a descriptor that bypasses the cache, and a buffer of zeros that is aligned for it."""
+    try:
+        file = os.open(path, mode | os.O_DIRECT | os.O_CLOEXEC)
+        try:
+            with mmap.mmap(-1, size) as buffer:
+                yield file, buffer
+        finally:
+            os.close(file)
+    except OSError as error:
+        verb = "read" if mode == os.O_RDONLY else "write to"
+        raise errors.Failed(f"cannot {verb} {path}: {error.strerror}") from None

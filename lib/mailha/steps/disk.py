@@ -38,9 +38,6 @@ MIN_SIZE = 100 << 20
 
 BY_ID = "/dev/disk/by-id"
 
-MARK_SIZE = 4096
-"""The size of the write test, in bytes: one sector of any disk."""
-
 LSBLK_ANSWERS = (0, 1, 32)
 """lsblk exits with 1 without sysfs, and with 32 for a name without a device, such as /dev/root."""
 
@@ -358,31 +355,19 @@ def erase(host: Node, disk: str, setup_id: str = "") -> None:
             remedy="run the command again; it asks before it erases the disk",
         )
     host.run(["wipefs", "--all", "--quiet", disk])
-    host.run([*_overwrite_command(disk, 1 << 20), "if=/dev/zero"])
+    host.call(blocks.overwrite_start, path=disk, size=1 << 20)
     allow_erasing(host, disk)  # for the next run, if this one is interrupted
 
 
 def is_same_disk(hosts: Sequence[Node], disks: Sequence[str]) -> bool:
     """Return True if a write test shows that the disks are one. The first must be erased."""
-    mark = secrets.token_hex(MARK_SIZE // 2)
-    overwrite = _overwrite_command(disks[0], MARK_SIZE)
+    mark = secrets.token_hex(blocks.BLOCK_SIZE)
     try:
-        hosts[0].run([*overwrite, "iflag=fullblock"], stdin=mark)
-        return all(_read_mark(host, disk) == mark for host, disk in zip(hosts[1:], disks[1:]))
+        hosts[0].call(blocks.overwrite_start, path=disks[0], size=blocks.BLOCK_SIZE, data=mark)
+        others = zip(hosts[1:], disks[1:])
+        return all(host.call(blocks.read_block, path=disk) == mark for host, disk in others)
     finally:
-        hosts[0].run([*overwrite, "if=/dev/zero"])
-
-
-def _overwrite_command(disk: str, size: int) -> list[str]:
-    """Return the dd command that writes the first bytes of a disk, and bypasses the cache."""
-    options = ["count=1", "oflag=direct", "conv=fsync,notrunc", "status=none"]
-    return ["dd", f"of={disk}", f"bs={size}", *options]
-
-
-def _read_mark(host: Node, disk: str) -> str:
-    return host.run(
-        ["dd", f"if={disk}", f"bs={MARK_SIZE}", "count=1", "iflag=direct", "status=none"]
-    )
+        hosts[0].call(blocks.overwrite_start, path=disks[0], size=blocks.BLOCK_SIZE)
 
 
 def make_file_system(host: Node, disk: str, *, journal_data: bool) -> None:

@@ -19,6 +19,7 @@ from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
 from mailha.site.disks import DRBD_NOT_CONFIGURED
 from mailha.site.model import backing_disks
+from mailha.steps import blocks
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.state import Uncommitted
 
@@ -243,7 +244,8 @@ def _measure_resync_rate(
     speeds: list[float | None] = [3.0 * MAX_RATE]
     for host, card in zip(hosts, link.cards):
         speeds.append(_link_speed(host, card.name))
-        speeds.extend(_disk_speed(host, disk) for disk in disks[host.name])
+        for disk in disks[host.name]:  # a volume may not exist yet
+            speeds.append(host.call(blocks.read_speed, path=disk, mebibytes=SAMPLE_MIB))
     slowest = min(speed for speed in speeds if speed is not None)
     return max(1, int(slowest / 3))
 
@@ -252,17 +254,6 @@ def _link_speed(host: Node, interface: str) -> float | None:
     """Return the speed of an interface in MB/s. Many virtual ones report -1, or fail the read."""
     megabits = host.run(["cat", f"/sys/class/net/{interface}/speed"], accept=(0, 1))
     return int(megabits) / 8 if megabits.isdigit() and megabits != "0" else None
-
-
-def _disk_speed(host: Node, disk: str) -> float | None:
-    """Return the read speed of a disk in MiB/s, or None for a volume that does not exist yet."""
-    result = host.attempt(
-        ["dd", f"if={disk}", "of=/dev/null", "bs=1M", f"count={SAMPLE_MIB}", "iflag=direct"]
-    )
-    summary = re.search(r"^(\d+) bytes.*, ([\d.e-]+) s,", result.stderr, re.MULTILINE)
-    if result.code != 0 or summary is None:
-        return None
-    return int(summary[1]) / 2**20 / float(summary[2])
 
 
 def has_metadata(node: Node, disks: Sequence[str]) -> bool:

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from fake_pair.registry import failure, on, program, remote, script
 
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.steps.disk import LABEL, LIST_FILES
 from mailha.tasks.grow.steps import WHILE_MOUNTED
@@ -32,7 +33,7 @@ class Medium:
     """The storage behind a device. Two machines may share it.
 
     files: a real directory for the files of its file system.
-    start: what dd has written.
+    start: the first block, in hexadecimal.
     end: the last block, in which DRBD keeps a random number.
     """
 
@@ -63,6 +64,7 @@ class Disk:
     size: int
     kind: str = "disk"
     parents: list[Disk] = field(default_factory=list)
+    is_readable: bool = True
 
     @property
     def layers(self):
@@ -257,15 +259,22 @@ def _unmounted_medium(machine, path):
     return medium
 
 
-@program("dd")
-def copy_blocks(machine, command):
-    if command.value("of") in machine.disks:
-        _unmounted_medium(machine, command.value("of")).start = command.stdin
-        return 0
-    source = machine.disks.get(command.value("if"))
-    if source is None:
-        return 1
-    return source.medium.end if command.value("skip") else source.medium.start
+@remote("blocks.overwrite_start")
+def overwrite_start(machine, path, size, data=""):
+    _unmounted_medium(machine, path).start = data
+
+
+@remote("blocks.read_block")
+def read_block(machine, path, number=0):
+    disk = machine.disks[path]
+    if not disk.is_readable:
+        raise errors.Failed(f"cannot read {path}: Input/output error")
+    return disk.medium.end.encode().hex() if number else disk.medium.start
+
+
+@remote("blocks.read_speed")
+def read_speed(machine, path, mebibytes):
+    return None
 
 
 @program("wipefs", "--all")

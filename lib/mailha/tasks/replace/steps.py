@@ -21,6 +21,7 @@ from mailha.site import devices
 from mailha.site.model import Pair
 from mailha.site.replacement import RECORD
 from mailha.steps import (
+    blocks,
     config_sync,
     configuration,
     corosync,
@@ -37,8 +38,6 @@ from mailha.sync import peers
 from mailha.tasks import unfinished
 
 _DRBD_SECRET = re.compile(r'shared-secret *"[^"]*"')
-
-_BLOCK_SIZE = 4096
 
 
 def digests(node: Node) -> list[str]:
@@ -263,9 +262,8 @@ def require_other_disk(pair: Pair, device: str) -> None:
 
 
 def _last_block(node: Node, device: str) -> str:
-    blocks = int(node.run(["blockdev", "--getsize64", device])) // _BLOCK_SIZE
-    position = [f"bs={_BLOCK_SIZE}", "count=1", f"skip={blocks - 1}"]
-    return node.run(["dd", f"if={device}", *position, "iflag=direct", "status=none"])
+    count = disk.capacity(node, device) // blocks.BLOCK_SIZE
+    return node.call(blocks.read_block, path=device, number=count - 1)
 
 
 class JoinCorosync(Step):

@@ -3,13 +3,11 @@
 
 from __future__ import annotations
 
-import os
-
 from mailha.cluster.watchdog import LINK
 from mailha.common import errors
 from mailha.pair.node import Node
 from mailha.site.model import WITNESS, Pair
-from mailha.steps import watchdog, witness
+from mailha.steps import blocks, watchdog, witness
 from mailha.steps.step import Step
 from mailha.steps.watchdog_config import NONE, installation_steps, read_config
 from mailha.steps.witness import SYSTEMCTL, UNIT
@@ -17,15 +15,17 @@ from mailha.steps.witness import SYSTEMCTL, UNIT
 
 def require_same_disk(pair: Pair, device: str) -> None:
     """Raise errors.Failed unless a new machine sees the sbd disk. Changes nothing."""
-    command = ["dd", f"if={device}", "bs=4096", "count=1", "iflag=direct", "status=none"]
-    expected = pair.active.run(command)
-    header = pair.standby.run(command, accept=(0, 1))  # the device may be missing there
-    # Only the first sector is constant: the others hold the messages for the nodes.
-    if os.fsencode(header)[:512] != os.fsencode(expected)[:512]:
+    standby = pair.standby
+    if not standby.exists(device) or _header(standby, device) != _header(pair.active, device):
         raise errors.Failed(
             f"{device} on {pair.standby.name} is not the sbd disk",
             remedy=f"give that disk the name that it has on {pair.active.name}",
         )
+
+
+def _header(node: Node, device: str) -> bytes:
+    """Return the first sector. The others change: they hold the messages for the nodes."""
+    return bytes.fromhex(node.call(blocks.read_block, path=device))[:512]
 
 
 def steps(pair: Pair, softdog: bool) -> tuple[list[Step], list[Step]]:
