@@ -33,7 +33,7 @@ INSTALL = install
 version := $(shell sed -n 's/^__version__ = "\(.*\)"/\1/p' lib/mailha/__init__.py)
 agents := $(notdir $(wildcard agents/*))
 programs := $(wildcard fence/* bin/*)
-units := $(wildcard units/*.service units/*.timer)
+units := $(wildcard units/*.service units/*.timer units/*.d/*.conf)
 modules := $(shell cd lib && find mailha -name '*.py' -o -name '*.xml' | sort)
 documents := $(shell find examples docs -type f | sort)
 pages := $(patsubst man/%.in,%,$(wildcard man/*.8.in))
@@ -62,7 +62,8 @@ install:
 	$(INSTALL) -d $(DESTDIR)$(AGENTDIR) $(DESTDIR)$(SBINDIR) $(DESTDIR)$(UNITDIR)
 	$(INSTALL) -m 0755 $(addprefix agents/,$(agents)) $(DESTDIR)$(AGENTDIR)
 	$(INSTALL) -m 0755 $(programs) $(DESTDIR)$(SBINDIR)
-	for unit in $(units); do $(INSTALL) -m 0644 $$unit $(DESTDIR)$(UNITDIR) || exit 1; done
+	for unit in $(units); do \
+	    $(INSTALL) -D -m 0644 $$unit $(DESTDIR)$(UNITDIR)/$${unit#units/} || exit 1; done
 	$(INSTALL) -D -m 0644 completions/mailha $(DESTDIR)$(COMPLETIONDIR)/mailha
 	[ $(PREFIX) != /usr ] || [ -e $(DESTDIR)$(NEEDRESTART) ] || \
 	    $(INSTALL) -D -m 0644 examples/nodes/needrestart.conf $(DESTDIR)$(NEEDRESTART)
@@ -117,7 +118,7 @@ uninstall:
 	if [ -z "$(DESTDIR)" ]; then rm -rf /run/mailha; fi
 	rm -rf $(DESTDIR)$(AGENTDIR) $(DESTDIR)$(LIBDIR) $(DESTDIR)$(DOCDIR)
 	rm -f $(addprefix $(DESTDIR)$(SBINDIR)/,$(notdir $(programs)))
-	rm -f $(addprefix $(DESTDIR)$(UNITDIR)/,$(notdir $(units)))
+	rm -f $(addprefix $(DESTDIR)$(UNITDIR)/,$(units:units/%=%))
 	rm -f $(DESTDIR)$(COMPLETIONDIR)/mailha
 	[ $(PREFIX) != /usr ] || rm -f $(DESTDIR)$(NEEDRESTART)
 	rm -f $(DESTDIR)$(MANDIR)/man7/mailha-*.7 $(DESTDIR)$(MANDIR)/man7/ocf_mailha_*.7

@@ -17,9 +17,13 @@ PAGES = "build/man"
 def tree(pattern: str, destination: str) -> list[tuple[str, list[str]]]:
     """Return the files that match a pattern, grouped by their directory below the destination."""
     files = [path for path in sorted(glob(pattern, recursive=True)) if os.path.isfile(path)]
-    return [(os.path.join(destination, directory),
-             [path for path in files if os.path.dirname(path) == directory])
-            for directory in sorted(set(map(os.path.dirname, files)))]
+    return [
+        (
+            os.path.join(destination, directory),
+            [path for path in files if os.path.dirname(path) == directory],
+        )
+        for directory in sorted(set(map(os.path.dirname, files)))
+    ]
 
 
 subprocess.run([sys.executable, "man/generate", PAGES], check=True)
@@ -28,11 +32,16 @@ setup(
     # Not in pyproject.toml: old and new versions of setuptools accept no common form there.
     license="GPL-2.0-or-later",
     # Up to 0.2, the manual had administrators link to these paths. They must not change.
-    data_files=[("lib/ocf/resource.d/mailha", glob("agents/*")),
-                ("lib/systemd/system", glob("units/*")),
-                *tree("completions/*", "share/bash-completion"),
-                *tree("examples/**", "share/doc/mailha"), *tree("docs/**", "share/doc/mailha"),
-                ("share/doc/mailha", glob("*.md")),
-                *((f"share/man/man{section}", glob(f"{PAGES}/*.{section}")) for section in "78"),
-                # The programs for /usr/sbin. Unlike the entry points, they use the library in /usr.
-                ("libexec/mailha", glob("bin/*") + glob("fence/*"))])
+    data_files=[
+        ("lib/ocf/resource.d/mailha", glob("agents/*")),
+        ("lib/systemd/system", glob("units/mailha-*")),
+        ("lib/systemd/system/sbd.service.d", glob("units/sbd.service.d/*")),
+        *tree("completions/*", "share/bash-completion"),
+        *tree("examples/**", "share/doc/mailha"),
+        *tree("docs/**", "share/doc/mailha"),
+        ("share/doc/mailha", glob("*.md")),
+        *((f"share/man/man{section}", glob(f"{PAGES}/*.{section}")) for section in "78"),
+        # The programs for /usr/sbin. Unlike the entry points, they use the library in /usr.
+        ("libexec/mailha", glob("bin/*") + glob("fence/*")),
+    ],
+)

@@ -81,8 +81,8 @@ def expected_files() -> Dict[str, int]:
     files["/usr/share/bash-completion/completions/mailha"] = 0o644
     files["/etc/needrestart/conf.d/mailha.conf"] = 0o644
     units = CHECKOUT / "units"
-    for path in (*units.glob("*.service"), *units.glob("*.timer")):
-        files[f"/usr/lib/systemd/system/{path.name}"] = 0o644
+    for path in (*units.glob("*.service"), *units.glob("*.timer"), *units.glob("*.d/*")):
+        files[f"/usr/lib/systemd/system/{path.relative_to(units)}"] = 0o644
     return files
 
 

@@ -92,5 +92,6 @@ def test_needrestart_restarts_neither_the_cluster_nor_a_guarded_unit(machines):
 eval do { local $/; <STDIN> }; die $@ if $@;
 for my $rc (@ARGV) { print "$rc " unless grep { $rc =~ /$_/ } keys %{$nrconf{override_rc}} }""")
     names = [f"{name}.service" for name in ("ssh", "dovecot2", "dovecot", "postfix@-", "corosync")]
+    names.append("systemd-networkd.service")
     assert alice.sh(f"perl /tmp/restarted {' '.join(names)}", stdin=(
         CHECKOUT / "examples/nodes/needrestart.conf").read_text()).split() == names[:2]

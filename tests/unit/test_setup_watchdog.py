@@ -149,7 +149,8 @@ def order(monkeypatch, planned, active={}, standby={}):
                         lambda *_: [Switchover(pair.standby)])
     return [f"{type(step).__name__} {step.node.name}"
             for step in change.steps(None, pair, change.PairChange(watchdog=planned))
-            if not type(step).__name__.startswith(("Wait", "Install", "Write", "Delay", "Get"))]
+            if not type(step).__name__.startswith(
+                ("Wait", "Install", "Write", "Delay", "Get", "List"))]
 
 
 def test_enabling_adds_witness_then_sbd_then_watchdog_fencing(monkeypatch):

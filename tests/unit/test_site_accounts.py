@@ -354,3 +354,38 @@ def test_export_and_base_of_an_earlier_release_are_read(alice: Node, bob: Node) 
         del document[key]
         bob.write(path, json.dumps(document))
     assert accounts.merge(bob.machine, CONTENTS) == []
+
+
+TEMPLATE = "# Your system has configured 'manage_etc_hosts' as True.\n127.0.0.1 localhost\n"
+LDAP = "192.0.2.50 ldap.example.org"
+
+
+@pytest.mark.parametrize("booting", [["alice"], ["bob"], ["alice", "bob"]])
+@pytest.mark.parametrize("has_header", [True, False])
+def test_hosts_line_survives_cloud_init_but_can_be_deleted(alice, bob, booting, has_header):
+    alice.append("/etc/hosts", LDAP)
+    follow(alice, bob)
+    for node in map({"alice": alice, "bob": bob}.get, booting):
+        node.write("/etc/hosts", TEMPLATE if has_header else "127.0.0.1 localhost\n")
+        if not has_header:
+            node.write("/etc/cloud/templates/hosts.debian.tmpl", node.read("/etc/hosts"))
+            node.write("/etc/cloud/cloud.cfg", "manage_etc_hosts: true\n")
+    follow(bob, alice)
+    follow(alice, bob)
+    assert alice.read("/etc/hosts").count(LDAP) == bob.read("/etc/hosts").count(LDAP) == 1
+    alice.change("/etc/hosts", LDAP, "")
+    follow(alice, bob)
+    assert LDAP not in alice.read("/etc/hosts") + bob.read("/etc/hosts")
+
+
+@pytest.mark.parametrize("changed", ["template", "peer"])
+def test_restored_hosts_line_does_not_bring_back_an_old_address(alice, bob, changed):
+    alice.append("/etc/hosts", LDAP)
+    follow(alice, bob)
+    bob.write("/etc/hosts", TEMPLATE)
+    if changed == "peer":
+        alice.change("/etc/hosts", ".50", ".51")
+    else:
+        bob.append("/etc/hosts", LDAP.replace(".50", ".51"))
+    follow(alice, bob)
+    assert ".51 ldap" in bob.read("/etc/hosts") and LDAP not in bob.read("/etc/hosts")

@@ -4,16 +4,24 @@
 from __future__ import annotations
 
 import pytest
+import ubuntu_kernel
 from fake_pair import serving_pair, witness
 from fake_pair.interruptions import kill
 from fake_pair.machine import BOOT_TIME
-
 from mailha.cluster.watchdog import LINK
 from mailha.common import errors
 from mailha.site import model
 from mailha.steps import corosync, runner
-from mailha.steps.watchdog import DEVICE, MODULES, StopPacemaker, remove, settings
-from mailha.steps.watchdog_config import WatchdogConfig
+from mailha.steps.watchdog import (
+    DEVICE,
+    DRIVER_FILE,
+    MODULES,
+    StopPacemaker,
+    needs_softdog,
+    remove,
+    settings,
+)
+from mailha.steps.watchdog_config import WatchdogConfig, installation_steps
 from mailha.tasks import roles
 from mailha.tasks.setup import watchdog
 
@@ -104,3 +112,11 @@ def test_refusal_says_only_once_that_nothing_was_changed(pair, monkeypatch):
     result = pair.run("setup --answers /root/answers --dry-run")
     assert result.code == 1 and "bob is not ready" in result.err
     assert result.err.count("nothing was changed") == 1
+
+
+def test_blacklisted_hardware_watchdog_is_found_and_listed(pair):
+    ubuntu_kernel.install(pair.bob, "i6300esb", "iTCO_wdt")
+    with pair.nodes("bob") as (bob, _):
+        assert not needs_softdog(bob)
+        runner.run(installation_steps(bob, WatchdogConfig("disk")), print)
+    assert pair.bob.read(DRIVER_FILE).endswith("\ni6300esb\n")

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import pytest
 from fake_pair import interrupted, serving_pair
-
 from mailha.site.packages import DPKG
 from mailha.sync.settings import SyncPlaces
 from mailha.tasks.task import HANDED_OVER
@@ -79,3 +78,29 @@ def test_standby_with_a_broken_mta_stays_out_of_service_until_the_next_run():
     pair.bob.apt.failing_on_standby.clear()
     assert pair.run(UPDATE).code == 0
     assert_updated(pair, active="alice")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("runs_networkd, role", [(True, "out of service"), (False, "active")])
+def test_upgrade_of_systemd_does_not_restart_networkd_under_the_mail(runs_networkd, role):
+    pair = offering("systemd")
+    if runs_networkd:
+        pair.alice.add_unit("systemd-networkd.service")
+        pair.alice.systemd.start("systemd-networkd.service")
+    assert pair.run(UPDATE).code in (0, HANDED_OVER)
+    assert pair.alice.apt.roles == {"systemd": role}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("code, options", [(0, ""), (1, " --ignore module-missing")])
+def test_node_is_not_rebooted_into_a_kernel_without_drbd(code, options):
+    pair = offering("linux-image-virtual")
+    for path in ("/proc/drbd", "/boot/vmlinuz-6.8.0-10", "/lib/modules/6.8.0-10/modules.dep"):
+        pair.bob.write(path, "")
+    pair.bob.children.answer(["modinfo"], code=1)
+    result = pair.run(UPDATE)
+    assert result.code == 1 and "6.8.0-10 has no module drbd" in " ".join(result.err.split())
+    assert pair.bob.boots == 0 and not pair.cluster.standby
+    pair.bob.children.answer(["modinfo"], code=code)
+    assert pair.run(UPDATE + options).code == HANDED_OVER
+    assert_updated(pair, active="bob")

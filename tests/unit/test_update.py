@@ -94,6 +94,7 @@ def pair(node, monkeypatch):  # noqa: F811
 
 
 STANDBY = ["stop all resources on bob", "install 2 packages"]
+REBOOT = ["check the modules of the next kernel", "reboot"]
 BACK = ["allow bob to run resources again", "wait until bob can take over"]
 IN_PLACE = ["install 1 package on the active node", "check mail flow"]
 
@@ -118,8 +119,8 @@ def test_cluster_and_kernel_are_updated_after_one_switchover(pair, name):
     pair.offer({"postfix": "3.7.11-1", name: "9"})
     steps, text = pair.plan()
     assert steps[2:] == [
-        *STANDBY, "reboot", *BACK, *IN_PLACE, BACK[1], "switch over to bob", "check mail flow",
-        "stop all resources on alice", "install 1 package", "reboot",
+        *STANDBY, *REBOOT, *BACK, *IN_PLACE, BACK[1], "switch over to bob", "check mail flow",
+        "stop all resources on alice", "install 1 package", *REBOOT,
         "allow alice to run resources again", "wait until alice can take over"]
     assert f"after the switchover: {name} Reboot: bob and alice. Switchover: one" in text
     assert "When alice reboots, this connection ends" in text
@@ -127,12 +128,12 @@ def test_cluster_and_kernel_are_updated_after_one_switchover(pair, name):
 
 def test_postfix_is_not_down_while_the_base_system_is_installed(pair):
     pair.offer({"postfix": "3.7.11-1", "libc6": "2.36-10"})
-    assert pair.plan()[0][7:11] == [*IN_PLACE, *IN_PLACE]
+    assert pair.plan()[0][8:12] == [*IN_PLACE, *IN_PLACE]
 
 
 def test_pending_reboot_is_done(pair):
     pair.offers["bob"].requires_reboot = True
-    assert pair.plan()[0] == [STANDBY[0], "reboot", *BACK]
+    assert pair.plan()[0] == [STANDBY[0], *REBOOT, *BACK]
 
 
 @pytest.mark.parametrize("name, version, words", [

@@ -11,7 +11,7 @@ from itertools import chain
 from typing import Callable, Iterable
 
 from mailha.check import (certificates, companions, config_sync, firewalld, local_mail, logins,
-                          mailboxes, next_start, ports, sbd, selinux, settings, site,
+                          mailboxes, next_start, ports, sbd, selinux, settings, site, system,
                           watch_settings)
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, Passwords, UnitFacts,
@@ -82,6 +82,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                   lambda: _add_next_start(machine, cluster, facts),
                   lambda: _add_old_addresses(machine, cluster, facts),
                   lambda: _add_boot_addresses(machine, cluster, facts),
+                  lambda: _add_system(machine, cluster, facts),
                   lambda: _add_sources(machine, cluster, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, cluster, products, facts.unknown))]
@@ -250,6 +251,10 @@ def _add_sources(machine: Machine, cib: Cib, facts: Facts) -> None:
 def _add_boot_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
     if mail := service.find(cib):
         facts.boot_addresses = boot_addresses.find(machine, mail.addresses)
+
+
+def _add_system(machine: Machine, cib: Cib, facts: Facts) -> None:
+    facts.system = system.collect(machine, list(floating_addresses(cib)))
 
 
 def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:

@@ -20,6 +20,7 @@ from mailha.check.ports import PortFacts
 from mailha.check.sbd import SbdFacts
 from mailha.check.selinux import SelinuxFacts
 from mailha.check.site import SiteFacts
+from mailha.check.system import SystemFacts
 from mailha.check.watch_settings import WatchFacts
 from mailha.cluster import disks
 from mailha.cluster.cib import Cib, Resource
@@ -104,6 +105,7 @@ class Facts:
     certificates, block_lists, logins, mailboxes, ports, site, watch: see the modules of that name.
     old_addresses: for each file, an address that setup wrote there and the cluster no longer uses.
     boot_addresses: for each file, a floating address that it gives the node at boot.
+    system: see mailha.check.system.
     boot_delay: Corosync's start is delayed after a boot; None if the release has no such delay.
     boot_cycle: see mailha.cluster.boot_order.
     has_timer: mailha-watch.timer is enabled; None if the release has no such timer.
@@ -146,6 +148,7 @@ class Facts:
     selinux: SelinuxFacts = field(default_factory=SelinuxFacts)
     old_addresses: dict[str, str] = field(default_factory=dict)
     boot_addresses: dict[str, str] = field(default_factory=dict)
+    system: SystemFacts = field(default_factory=SystemFacts)
     boot_delay: bool | None = None
     boot_cycle: list[str] = field(default_factory=list)
     has_timer: bool | None = None
@@ -204,6 +207,7 @@ def parse(document: str) -> Facts:
             selinux=documents.load(SelinuxFacts, data.get("selinux", {})),
             old_addresses=dict(data.get("old_addresses", {})),
             boot_addresses=dict(data.get("boot_addresses", {})),
+            system=documents.load(SystemFacts, data.get("system", {})),
             boot_cycle=list(data.get("boot_cycle", [])),
             boot_delay=data.get("boot_delay"), has_timer=data.get("has_timer"),
             probe=documents.load(ProbeResult, data["probe"]) if data.get("probe") else None,

@@ -33,6 +33,7 @@ OTHER_COMMANDS: dict[str, list[tuple[str, str]]] = {
     "for systemd and packages": [
         ("watch", "check mail flow, and send alerts"),
         ("boot-delay", "keep Corosync from starting too soon after a boot"),
+        ("load-watchdog", "load the driver of the watchdog before sbd starts"),
         ("move-address", "run the command that moves a provider's address"),
         ("flush-queue", "flush Postfix's queue when its filters listen"),
         ("removal", "prepare this node for the removal of the package"),

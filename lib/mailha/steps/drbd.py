@@ -18,6 +18,7 @@ from mailha.pair.paths import DIRECTORY, MIRRORED
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
 from mailha.site.disks import DRBD_NOT_CONFIGURED
+from mailha.site.kernel_modules import DRBD_REMEDY
 from mailha.site.model import backing_disks
 from mailha.steps import blocks
 from mailha.steps.corosync import CommonNetwork
@@ -48,11 +49,6 @@ SAMPLE_MIB = 64
 SYNC_TIMEOUT = 7 * 24 * 3600.0
 """Timeout for the first synchronisation, in seconds. It is practically unlimited."""
 
-MODULE_REMEDY = (
-    "Debian's kernels include it; on Ubuntu install linux-modules-extra-$(uname -r), "
-    "on RHEL kmod-drbd9x from ELRepo, on SUSE drbd-kmp-default"
-)
-
 MANUAL = "/usr/share/doc/mailha/docs/drbd.md"
 
 LIST_DISKS = """file=$(mktemp); trap 'rm -f "$file"' EXIT; cat >"$file"
@@ -76,7 +72,7 @@ def require_drbd(hosts: Sequence[Node]) -> None:
         releases[host.name] = version = release(host)
         if version < (8, 4):
             raise errors.Failed(
-                f"the kernel on {host.name} has no module for DRBD 8.4 or 9", remedy=MODULE_REMEDY
+                f"the kernel on {host.name} has no module for DRBD 8.4 or 9", remedy=DRBD_REMEDY
             )
         others = set(_resources(host)) - {NAME}
         if others:

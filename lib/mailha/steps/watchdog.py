@@ -18,17 +18,18 @@ from mailha.pair.node import Node, NodeUnreachable
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.pair.waiting import wait_until
 from mailha.services.contents import Contents
+from mailha.site import kernel_modules
+from mailha.site.kernel_modules import DRIVER_FILE, SYSFS
 from mailha.steps import corosync, fencing, packages, units, witness
 from mailha.steps.step import Step
 from mailha.steps.witness import SYSTEMCTL
 
 DEVICE = SbdSettings().device
-SYSFS = "/sys/class/watchdog/watchdog0"
 
 MARKER = "# Made by 'mailha setup'"
 
 PRESET = "/etc/systemd/system-preset/00-mailha-sbd.preset"
-MODULES = "/etc/modules-load.d/mailha-softdog.conf"
+MODULES = kernel_modules.SOFTDOG_FILE
 
 TRIAL = "/var/lib/mailha/watchdog-test"
 """The log of the watchdog test: the uptime, written several times a second until the reset."""
@@ -113,7 +114,9 @@ def holders(node: Node) -> list[str]:
 
 
 def needs_softdog(node: Node) -> bool:
-    """Return True if a node has no hardware watchdog. No device is opened."""
+    """Return True if a node has no hardware watchdog. Loads its driver, but opens no device."""
+    if not node.exists(DEVICE) and not node.exists(MODULES):
+        node.call(kernel_modules.probe_watchdog)
     if not node.exists(DEVICE) or _attribute(node, "identity") == "Software Watchdog":
         return True
     return node.exists("/sys/module/softdog") and not node.exists(f"{SYSFS}/device")
@@ -197,16 +200,36 @@ class LoadSoftdog(Step):
         return self.node.exists(MODULES) and self.node.exists(DEVICE)
 
     def apply(self) -> None:
-        """Load the module as a boot does, respecting blacklists. Raises errors.Failed."""
+        """Load the module as the start of sbd does. Raises errors.Failed."""
         self.node.write(MODULES, f"{MARKER}.\nsoftdog\n")
-        # The unit also fails because of other modules, so only the device counts.
-        self.node.attempt(["systemctl", "restart", "systemd-modules-load"])
+        self.node.call(kernel_modules.load_watchdog)
         if not wait_until(10, self.done):
             raise errors.Failed(
                 f"cannot load softdog on {self.node.name}",
-                remedy="see 'journalctl -u systemd-modules-load'; Ubuntu "
-                "blacklists the module in /lib/modprobe.d",
+                remedy="run 'modprobe softdog' there to see the reason",
             )
+
+
+class ListDriver(Step):
+    """Record the driver of a hardware watchdog, so that sbd gets the one that was tested."""
+
+    title = "load the driver of the watchdog at each boot"
+
+    def done(self) -> bool:
+        """Return True if the watchdog exists, and its driver is listed or built in."""
+        return self.node.exists(DEVICE) and not self.node.call(kernel_modules.unlisted_driver)
+
+    def apply(self) -> None:
+        """Load and list the driver. Raises errors.Failed."""
+        if not self.node.exists(DEVICE):  # the node has rebooted since the questions
+            self.node.call(kernel_modules.probe_watchdog)
+        if not self.node.exists(DEVICE):
+            raise errors.Failed(
+                f"{self.node.name} has no {DEVICE} any more",
+                remedy=f"load its driver with modprobe, and add the name to {DRIVER_FILE}",
+            )
+        if driver := self.node.call(kernel_modules.unlisted_driver):
+            self.node.write(DRIVER_FILE, f"{MARKER}.\n{driver}\n")
 
 
 class WriteSbdSettings(Step):
@@ -278,6 +301,8 @@ class VerifyWatchdog(Step):
         node = self.node
         with contextlib.ExitStack() as stack:
             if not node.exists(TRIAL):
+                if not node.exists(DEVICE):  # sbd, whose start loads the driver, is still disabled
+                    node.call(kernel_modules.load_watchdog)
                 require_usable(node)
                 self._require_may_stop(node)
                 if self._listed is not None:
@@ -308,7 +333,7 @@ class RemoveSbdSettings(Step):
 
     def done(self) -> bool:
         """Return True if the files are gone."""
-        paths = (MODULES, TRIAL, witness.SIGNED_BY)
+        paths = (MODULES, DRIVER_FILE, TRIAL, witness.SIGNED_BY)
         return settings(self.node) is None and not any(map(self.node.exists, paths))
 
     def apply(self) -> None:
@@ -316,7 +341,7 @@ class RemoveSbdSettings(Step):
         node, path = self.node, file_of(self.node)
         if node.exists(witness.SIGNED_BY):
             node.run(["rm", "-rf", witness.DATABASE])
-        node.remove(MODULES, TRIAL, ARMED, witness.SIGNED_BY)
+        node.remove(MODULES, DRIVER_FILE, TRIAL, ARMED, witness.SIGNED_BY)
         if MARKER in (node.read(path) or ""):
             if node.exists(path + BACKUP_SUFFIX):
                 node.run(["mv", path + BACKUP_SUFFIX, path])

@@ -66,4 +66,6 @@ def installation_steps(node: Node, planned: WatchdogConfig) -> list[Step]:
     steps: list[Step] = [watchdog.InstallSbd(node, names)]
     if node.name in planned.softdog:
         steps.append(watchdog.LoadSoftdog(node))
+    else:
+        steps.append(watchdog.ListDriver(node))
     return steps

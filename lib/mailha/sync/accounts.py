@@ -206,6 +206,7 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
     with _state_locked(machine):
         base, text = _read_base(machine), read_text(machine, FILE) or ""
         node, incoming, system = _parse(text)
+        own_hosts = unsent_accounts.with_values(base.tables, base.unsent or (), local=True)["hosts"]
         if node == _node_name(machine):
             # This node's files are at least as new as its own export.
             incoming, system = _combined(base.tables, base.pending), []
@@ -224,7 +225,8 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
             merger = _Merger(machine, base, incoming)
             merger.run([account for account in system if account.key not in base.exported])
             editing.edit(machine, hosts.FILE, lambda old: hosts.merged(
-                machine, contents, old, base.tables["hosts"], incoming["hosts"]))
+                machine, contents, hosts.restored(machine, old, own_hosts), base.tables["hosts"],
+                incoming["hosts"]))
         tables = {table: {key: value for key, value in incoming[table].items()
                           if key not in merger.pending[table]} for table in TABLES}
         homes = {user: home for user, home in _homes(machine).items() if user in tables["passwd"]}

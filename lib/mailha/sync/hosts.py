@@ -13,6 +13,7 @@ import re
 from contextlib import suppress
 from typing import Collection, Iterable
 
+from mailha.node import cloud_init
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.services.contents import Contents
@@ -23,6 +24,9 @@ OF_PEER = "/var/lib/mailha/site/hosts-of-peer"
 COROSYNC = "/etc/corosync/corosync.conf"
 PEERS = "/etc/mailha/sync/peers"
 """See mailha.sync.peers, which is too slow to import in each monitor."""
+
+RESTORED = "# mailha adds the lines of the mail site again after each boot. Keep this line."
+"""While FILE has this line, a missing entry was deleted on purpose, and not by cloud-init."""
 
 _LOCAL_LABELS = ("localhost", "localhost4", "localhost6")
 _MULTICAST = ("ff", *(f"{first}." for first in range(224, 240)))
@@ -122,6 +126,43 @@ def merged(machine: Machine, contents: Contents, text: str, base: Collection[str
         lines.append(line)
     lines += [line for line in added if line not in present]
     return "".join(f"{line}\n" for line in lines)
+
+
+def restored(machine: Machine, text: str, known: Iterable[str]) -> str:
+    """Return the contents of FILE with the known lines that cloud-init has dropped at boot.
+
+    Otherwise this node would export them as deleted. A name in the template keeps its address.
+    """
+    # The header of each stock template names the setting.
+    if RESTORED in text or not (cloud_init.SETTING in text or cloud_init.rewrites_hosts(machine)):
+        return text
+    present = {(":" in address, name) for address, name in _all_entries(text)}
+    link_names = _link_names(machine)
+    lines = [text.removesuffix("\n"), RESTORED]
+    for line in known:
+        address, *names = line.split()
+        lost = [name for name in names if (":" in address, name.lower().rstrip(".")) not in present]
+        if lost and link_names.isdisjoint(name for _, name in _all_entries(line)):
+            lines.append(" ".join([address, *lost]))
+    return "".join(f"{line}\n" for line in lines)
+
+
+def names_lost_at_boot(machine: Machine) -> list[str]:
+    """Return the names in FILE that cloud-init's template lacks, or has with another address."""
+    if not cloud_init.rewrites_hosts(machine):
+        return []
+    kept = set(_all_entries(cloud_init.hosts_templates(machine)))
+    # The template has variables for the machine's own names.
+    own_addresses = {address for address, name in kept if name.startswith(("{{", "$"))}
+    lost = set(_all_entries(read(machine))) - kept
+    return sorted({name for address, name in lost if address not in own_addresses})
+
+
+def _all_entries(text: str) -> list[tuple[str, str]]:
+    entries = []
+    for line in text.split("\n"):
+        entries += _entries(line.partition("#")[0].split())
+    return entries
 
 
 def _shared_fields(line: str, contents: Contents) -> list[str]:

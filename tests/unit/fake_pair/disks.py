@@ -18,12 +18,12 @@ import uuid
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from fake_pair.registry import failure, on, program, remote, script
-
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.steps.disk import LABEL, LIST_FILES
 from mailha.tasks.grow.steps import WHILE_MOUNTED
+
+from fake_pair.registry import failure, on, program, remote, script
 
 SIZE, EXTENT = 100 << 30, 4 << 20
 

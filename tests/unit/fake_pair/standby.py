@@ -6,12 +6,12 @@ Each NAME.service in machine.inventory is a package, with its configuration in /
 
 from __future__ import annotations
 
-from fake_pair import openssh
-from fake_pair.registry import on, program, remote, run_unchanged
-
 from mailha.site.packages import SITE
 from mailha.site.units import InventoryUnit
 from mailha.sync import peers
+
+from fake_pair import openssh
+from fake_pair.registry import on, program, remote, run_unchanged
 
 run_unchanged("users.create", "configuration.activate", "queue_mounts.require_no_link_of_user")
 run_unchanged("queue_mounts.read_label", "queue_mounts.write_label")
@@ -83,6 +83,7 @@ def empty_list(machine, **arguments):
 @remote("configuration.bound_files")
 @remote("configuration.own_files")
 @remote("host_names.own_names")
+@remote("system_notes.collect")
 def empty_table(machine, **arguments):
     return {}
 

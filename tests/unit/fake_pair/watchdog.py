@@ -3,12 +3,13 @@
 
 from __future__ import annotations
 
-from fake_pair import systemctl
-from fake_pair.registry import on, program, remote, script
-
 from mailha.cluster.watchdog import LINK
+from mailha.site import kernel_modules
 from mailha.steps import watchdog
 from mailha.tasks.setup.steps import sbd
+
+from fake_pair import systemctl
+from fake_pair.registry import on, program, remote, script
 
 systemctl.LINKS["sbd.service"] = LINK
 
@@ -17,7 +18,6 @@ systemctl.LINKS["sbd.service"] = LINK
 def add_watchdog(machine):
     machine.reset_delay = 10
     machine.write(watchdog.DEVICE, "")
-    machine.add_unit("systemd-modules-load.service")
     machine.missing_programs.update(["sbd", "corosync-qdevice", "corosync-qnetd"])
 
 
@@ -28,11 +28,14 @@ def install(machine, names):
         machine.add_unit(f"{name}.service")
 
 
-@on("start", "systemd-modules-load.service")
-def load_softdog(machine):
-    if machine.files.exists(watchdog.MODULES):
-        machine.write(watchdog.DEVICE, "")
-        machine.write(f"{watchdog.SYSFS}/identity", "Software Watchdog\n")
+for function in ("load_watchdog", "probe_watchdog", "unlisted_driver", "boot_problems"):
+    remote(f"kernel_modules.{function}")(getattr(kernel_modules, function))
+
+
+@program("modprobe", "softdog")
+def load_softdog(machine, command):
+    machine.write(watchdog.DEVICE, "")
+    machine.write(f"{watchdog.SYSFS}/identity", "Software Watchdog\n")
 
 
 @on("start", "pacemaker.service")

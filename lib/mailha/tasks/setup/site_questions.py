@@ -34,6 +34,7 @@ from mailha.tasks.setup import (
     move,
     network_questions,
     routed_questions,
+    system_notes,
     timeout_question,
 )
 from mailha.tasks.setup.disk_questions import DiskQuestions
@@ -170,6 +171,7 @@ class SiteQuestions:
         )
         for sentence in (*configuration.describe_own_files(pair), *host_names.describe(pair)):
             self._terminal.say(sentence)
+        system_notes.show(self._terminal, pair)
 
     def _require_movable(self, pair: Pair, site_survey: SiteSurvey) -> None:
         """Raise errors.Failed if the migration or a failover could not work."""

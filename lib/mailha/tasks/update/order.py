@@ -13,6 +13,7 @@ from typing import Callable, Collection, Iterator, Mapping
 
 from mailha.cluster import witness
 from mailha.cluster.update_labels import is_taken_out
+from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.steps.placement import pending_switchover
 from mailha.steps.roles import SetService
@@ -20,7 +21,14 @@ from mailha.steps.step import Step
 from mailha.steps.switchover import CONFIG_SYNC, FinishSync, SwitchOverTo, WaitForSync
 from mailha.tasks.update.installing import UNCONFIGURED, Download, Install, InstallOnStandby
 from mailha.tasks.update.plan import Member, UpdatePlan, is_vital, needs_reboot, serves_mail
-from mailha.tasks.update.steps import HandOverUpdate, PauseSync, Reboot, TakeOut, WaitForStandby
+from mailha.tasks.update.steps import (
+    HandOverUpdate,
+    PauseSync,
+    Reboot,
+    RequireModules,
+    TakeOut,
+    WaitForStandby,
+)
 from mailha.tasks.update.upgrades import InstalledVersion
 
 
@@ -143,6 +151,8 @@ class UpdateSteps:
             yield install
             self._postponed[member.name] = install.postponed
         if needs_reboot(member.offer) or self._asks_for_reboot(member):
+            if catalog.MODULE_MISSING.name not in self._ignored:
+                yield RequireModules(member.node)
             yield self._reboot(member)
         yield SetService(self._machine, member.name, in_service=True)
         yield WaitForStandby(self._machine, member.name, self._ignored)

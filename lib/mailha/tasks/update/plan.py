@@ -141,9 +141,15 @@ class UpdatePlan(NamedTuple):
 def needs_reboot(offer: UpgradeOffer, versions: Collection[str] | None = None) -> bool:
     """Return True if a node is known to need a reboot after all or some of its updates."""
     return offer.requires_reboot or any(
-        _needs_reboot_after(name) or _disturbs_mail(offer.source(name))
+        _needs_reboot_after(name) or _is_disruptive(offer, name)
         for name in (offer.pending if versions is None else versions)
     )
+
+
+def _is_disruptive(offer: UpgradeOffer, name: str) -> bool:
+    """See _disturbs_mail. The packages of systemd restart the network only where networkd runs."""
+    source = offer.source(name)
+    return bool(_disturbs_mail(source)) or (source == "systemd" and offer.runs_networkd)
 
 
 def is_vital(name: str, package: InstalledVersion) -> bool:
@@ -215,7 +221,7 @@ def make(machine: Machine, view: View, other: Node) -> UpdatePlan:
     _require_same_versions(active, standby, synced_on_both)
 
     def must_wait(name: str) -> bool:
-        return bool(_disturbs_mail(offer.source(name))) or offer.source(name) == server_source
+        return _is_disruptive(offer, name) or offer.source(name) == server_source
 
     wanted = {
         name: version

@@ -15,6 +15,7 @@ from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
 from mailha.pair.waiting import wait_until
+from mailha.site import kernel_modules
 from mailha.site.service import MailService
 from mailha.steps import transitions
 from mailha.steps.roles import ClusterStep, SetService
@@ -107,6 +108,30 @@ def require_spare_vote(node: Node) -> None:
             "rebooting a node would lose quorum and stop the mail server",
             remedy="'corosync-quorumtool -s' shows the votes",
         )
+
+
+class RequireModules(Step):
+    """Stop the update before a reboot from which a node would return without DRBD or sbd."""
+
+    title = "check the modules of the next kernel"
+
+    def _problems(self) -> dict[str, str]:
+        try:
+            return self.node.call(kernel_modules.boot_problems)
+        except CommandFailed:
+            return {}  # mailha 1.1 does not know the request
+
+    def done(self) -> bool:
+        """Return True if no module is known to be missing."""
+        return not self._problems()
+
+    def apply(self) -> None:
+        """Raise errors.Failed with the first problem."""
+        for problem, remedy in self._problems().items():
+            raise errors.Failed(
+                f"{self.node.name} was not rebooted: {problem} [{catalog.MODULE_MISSING.name}]",
+                remedy=remedy,
+            )
 
 
 class Reboot(Step):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """List the packages of a node, and the upgrades that apt offers to it.
 
-An update never uses Node.call(), which needs the same release of mailha on both nodes: mailha
+An update never needs Node.call(), which needs the same release of mailha on both nodes: mailha
 itself may be among the upgrades.
 """
 
@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Mapping, NamedTuple
 
 from mailha.common import errors
+from mailha.node import networkd
 from mailha.pair.node import Node
 from mailha.steps import apt
 
@@ -57,6 +58,7 @@ class UpgradeOffer:
     kept_back: list[str] = field(default_factory=list)
     system: str = ""
     requires_reboot: bool = False
+    runs_networkd: bool = False
 
     def source(self, name: str) -> str:
         """Return the source package of a package, or its name if it is new."""
@@ -105,6 +107,7 @@ def offer(node: Node) -> UpgradeOffer:
         kept_back[1].split() if kept_back else [],
         system[1] if system else "",
         node.exists(REBOOT_FLAG),
+        node.succeeds(["systemctl", "is-active", "--quiet", networkd.UNIT]),
     )
 
 

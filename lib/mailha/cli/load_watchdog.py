@@ -1,0 +1,29 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha load-watchdog``: the command that sbd.service runs before sbd starts."""
+
+from __future__ import annotations
+
+import argparse
+
+from mailha.console.terminal import Terminal
+from mailha.node.machine import Machine
+from mailha.site import kernel_modules
+
+DESCRIPTION = """\
+If sbd's watchdog device is missing, load its driver, even if the driver is blacklisted. That is the
+watchdog driver in /etc/modules-load.d, or else the only one that suits the hardware. sbd.service
+runs this command."""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Do nothing: this command takes no arguments."""
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Only root can load a module."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Load the driver. sbd itself reports a device that is still missing."""
+    kernel_modules.load_watchdog(machine)
