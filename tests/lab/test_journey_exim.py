@@ -3,6 +3,9 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 
 from bare_machines import drill, log_in, message_arrives, set_up_unattended
@@ -10,6 +13,8 @@ from journeys import messages_to
 from mailserver.sites import FOR_SCHOOL, PASSWORD, SCHOOL
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
+
+MANUAL = Path(__file__).resolve().parents[2] / "docs/site.md"
 
 ADMINISTRATOR = """
 adduser --quiet --disabled-password --gecos '' admin; adduser --quiet admin sudo
@@ -96,6 +101,19 @@ def test_shell_in_home_does_not_block_switchover(lab):
     switchover(lab, "mail", "alice")
     assert subjects(lab, "carl") == ["welcome"]
     assert lab.online("alice") == {"alice", "bob"}
+
+
+def test_command_of_the_manual_adds_dirsync_to_an_older_pair(lab):
+    def has_dirsync():
+        sh(lab, "alice", "crm_resource --wait")
+        return "dirsync" in sh(lab, "alice", "findmnt -no OPTIONS /var/lib/mailha-disk")
+
+    [command] = re.findall(r"^    (crm_resource .*dirsync)$", MANUAL.read_text(), re.MULTILINE)
+    sh(lab, "alice", "crm_resource -r mail_disk -p options -v noatime")
+    assert not has_dirsync()
+    sh(lab, "alice", command)
+    assert has_dirsync()
+    wait_for("Courier", lambda: subjects(lab, "carl") == ["welcome"])
 
 
 def test_no_acknowledged_message_is_lost(traffic):
