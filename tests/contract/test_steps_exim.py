@@ -7,6 +7,7 @@ import pytest
 from two_machines import ADDRESS
 
 from mailha.products import programs
+from mailha.steps import local_mail
 from twonode import layer
 
 pytestmark = pytest.mark.release
@@ -35,3 +36,10 @@ def test_lost_settings_of_exim_are_found_and_restored(machines):
     assert run(programs.EXIM.configure) == run(programs.EXIM.inspect) == ""
     assert run("exim4 -bP primary_hostname").startswith("primary_hostname = carol")
     assert f"\ninterface = <; {ADDRESS} ; fd00::7\n" in run("exim4 -bP transport remote_smtp")
+
+
+def test_address_of_root_on_the_standby_has_the_domain_of_the_site(machines):
+    node = machines.alice.node
+    node.write(programs.STANDBY_EXIM, "")
+    domain = node.run(["exim4", "-bP", "qualify_domain"]).rpartition(" ")[2]
+    assert local_mail.root_address(node) == f"root@{domain}"

@@ -47,7 +47,7 @@ def collect(machine: Machine) -> WaitingMail | None:
         waiting += _in_postfix(machine)
         waiting += _in_exim(machine)
     delayed = [mail for mail in waiting if mail.reason or mail.age > USUAL_WAIT]
-    return max(delayed, key=lambda mail: mail.age, default=None)
+    return max(delayed, key=lambda mail: mail.age) if delayed else None
 
 
 def _in_postfix(machine: Machine) -> Iterator[WaitingMail]:

@@ -167,7 +167,8 @@ def _connect_with_keepalive(address: str, port: int, timeout: float) -> socket.s
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout * 1000))
+    user_timeout = vars(socket)["TCP_USER_TIMEOUT"]  # the stubs of an older mypy lack it
+    connection.setsockopt(socket.IPPROTO_TCP, user_timeout, int(timeout * 1000))
     return connection
 
 

@@ -557,6 +557,31 @@ FAIL2BAN = Program(
     note="fail2ban runs on the active node only, and does not protect SSH on the standby.",
 )
 
+_IREDAPD_FILE = "/opt/iredapd/settings.py"
+
+IREDAPD = Program(
+    units=("iredapd.service",),
+    files=(_IREDAPD_FILE,),
+    settings=[
+        Setting(
+            "iredapd-networks",
+            Loss.HARMFUL,
+            "iRedAPD rejects the mail of the standby's programs, such as smartd.",
+            find=f"""\
+[ ! -f {_IREDAPD_FILE} ] || grep '^MYNETWORKS *=' {_IREDAPD_FILE} | tail -n 1 |
+    grep -qwF -e {TRUSTED_TABLE} -e "$address" || lacks {_IREDAPD_FILE} MYNETWORKS""",
+            # The file is Python. It reads Postfix's table, so that the addresses stand only there.
+            apply=f"""\
+edit $file append "import os.path  # added by 'mailha setup', with the next line" \\
+    "MYNETWORKS = [*MYNETWORKS, *(line.split()[0] for line in open('{TRUSTED_TABLE}') \\
+if line.split()[1:] == ['OK'] and line[0] != '#')] \\
+if os.path.exists('{TRUSTED_TABLE}') else MYNETWORKS"
+""",
+        )
+    ],
+    reload="systemctl try-restart iredapd",
+)
+
 OTHER_MTAS = Program(
     units=("courier-mta.service", "sendmail.service", "opensmtpd.service"),
     queues=(
@@ -579,6 +604,7 @@ TABLE = (
     REDIS,
     POSTGRESQL,
     FAIL2BAN,
+    IREDAPD,
     OTHER_MTAS,
 )
 
