@@ -87,11 +87,14 @@ def test_settings_that_a_template_has_removed_are_found_and_restored(machines):
     for row in (programs.POSTFIX_NAME, programs.POSTFIX, programs.DOVECOT, programs.CYRUS):
         before = alice.sh("grep -r . /etc/postfix /etc/imapd.conf")
         keys = {line.split()[0] for line in run(row.inspect).splitlines()}
-        assert keys == {setting.key for setting in row.settings}
+        assert keys == {setting.key for setting in row.settings} - {"postfix-nodes"}
         assert alice.sh("grep -r . /etc/postfix /etc/imapd.conf") == before
         assert run(row.configure) == run(row.inspect) == ""
     assert alice.sh("postconf -h myhostname").startswith("carol.")
     assert alice.sh("postconf -Ph smtp/unix/smtp_bind_address6") == "fd00::7"
+    alice.sh(f"rm {programs.TRUSTED_TABLE}")
+    assert run(programs.POSTFIX.inspect).startswith("postfix-nodes ")
+    assert run(programs.POSTFIX.configure) == run(programs.POSTFIX.inspect) == ""
 
 
 def test_link_of_a_user_does_not_redirect_a_mount_of_the_chroot(machines):

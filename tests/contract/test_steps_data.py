@@ -151,7 +151,8 @@ def test_directory_keeps_its_mount_options_and_its_old_files_are_reported(machin
     bob.sh(f"{SITE_MOUNTS} monitor; {SITE_MOUNTS} stop; umount {MOUNT_POINT}")
 
 
-def test_rename_keeps_earlier_originals_and_check_reports_later_writes(machines):
+def test_rename_keeps_earlier_originals_and_check_reports_later_writes(machines, monkeypatch):
+    monkeypatch.setattr(check_site.requirements, "TABLE", ())  # they would describe the host
     alice = machines.alice
     for path in (MESSAGE, "/var/vmail/a/local/1", "/var/vmail.before-mailha/1",
                  "/var/vmail.new.before-mailha/2"):

@@ -481,7 +481,7 @@ def test_plugin_is_a_package_of_the_site_but_a_tool_is_not(active):
     active.units[1].listens = ["127.0.0.1:6379"]
     for name in ("redis-search", "redis-doc", "libsasl2-modules", "htop"):
         active.install(name, f"/usr/lib/{name}.so")
-    assert active.inventory().plugins == ["libsasl2-modules", "redis", "redis-search"]
+    assert active.inventory().plugins == ["libsasl2-modules", "redis", "redis-search", "roundcube"]
 
 
 def test_check_reports_a_node_without_the_list(active):

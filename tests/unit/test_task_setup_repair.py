@@ -114,6 +114,13 @@ def test_ignored_difference_is_not_repaired(pair):
     assert pair.run(SETUP).code == 0 and not pair.applied
 
 
+def test_address_that_was_changed_by_hand_is_work_for_setup():
+    pair = serving_pair(recipient="")
+    pair.bob.facts["old_addresses"] = {RELAY: "192.0.2.49"}
+    pair.alice.write("/root/answers", "", 0o600)
+    assert "[open]" in pair.run(f"{SETUP} --dry-run").out
+
+
 def test_each_requirement_has_a_repair():
     assert {row.kind for row in requirements.TABLE} <= repair.REPAIRS.keys()
 

@@ -226,19 +226,18 @@ done""",
         "postfix-nodes",
         Loss.HARMFUL,
         "Postfix refuses to relay the standby's mail. Without this file, it defers all mail.",
-        find='for ip in $address $nodes; do grep -qs "^$ip\\b" $table || lacks $table $ip; done',
-        apply="""\
-{ echo "# Made by 'mailha setup': machines that may send mail anywhere."
-  printf '%s OK\\n' $address $nodes; } >$table""",
+        find="""\
+! uses_table || for ip in $address $nodes; do grep -qs "^$ip\\b" $table || lacks $table $ip; done
+""",
+        apply="write_table",
     ),
     Setting(
         "postfix-networks",
         Loss.MINOR,
         "Postfix may refuse to relay the mail of the standby's own programs.",
-        find="""\
-postconf -xh mynetworks | grep -qF $table || lacks /etc/postfix/main.cf mynetworks=...,cidr:$table
-""",
+        find="uses_table || lacks /etc/postfix/main.cf mynetworks=...,cidr:$table",
         apply="""\
+write_table
 networks=$(postconf -h mynetworks)
 if ! is_set mynetworks; then
     # The default value contains the addresses of this node.
@@ -278,6 +277,11 @@ done
     + """\
 present=$(postconf -nH)
 is_set() { echo "$present" | grep -qxF "$1"; }
+uses_table() { postconf -xh mynetworks | grep -qF $table; }
+write_table() {
+    { echo "# Made by 'mailha setup': machines that may send mail anywhere."
+      printf '%s OK\\n' $address $nodes; } >$table
+}
 # The new settings are collected in "$@". After each change of main.cf, Postfix's programs wait
 # about two seconds before they read it.
 set --

@@ -17,28 +17,25 @@ from mailha.site import units
 from mailha.site.packages import SITE, PackageDatabase, matcher
 from mailha.site.units import InventoryUnit
 
-_is_login_module = matcher(["libsasl2-modules*", "cyrus-sasl-*"])
+_is_loaded_on_demand = matcher(["libsasl2-modules*", "cyrus-sasl-*", "roundcube*"])
 _is_unused = matcher(["*-doc", "*-docs", "*-dev", "*-devel", "*-dbg*", "*-debug*", "*-examples"])
 
 
 def find(machine: Machine, database: PackageDatabase, site: Sequence[InventoryUnit]) -> list[str]:
-    """Return the packages that are named after a server, or from which it has loaded a library."""
+    """Return the packages that belong to a server, or from which it has loaded a library."""
     servers = [unit for unit in site if unit.listens]
     # The names matter because a server such as Postfix loads a plugin only while it needs it.
-    programs = {_stem(unit.family.partition("-")[0]) for unit in servers if unit.source}
+    sources = {unit.source for unit in servers}
     names = set()
-    for name in database.packages:
-        if _stem(name.partition("-")[0]) in programs or _is_login_module(name):
+    for name, package in database.packages.items():
+        # A library counts only if it is loaded: an upgrade may have left it behind.
+        is_related = {package.source, name.partition("-")[0]} & sources and name[:3] != "lib"
+        if is_related or _is_loaded_on_demand(name):
             names.add(name)
     for path in _loaded_files(machine, {unit.name for unit in servers}):
         names.update(database.owners.get(database.canonical(path), ()))
     plain = {name.partition(":")[0] for name in names if database.packages[name].kind == SITE}
     return sorted(name for name in plain if not _is_unused(name))
-
-
-def _stem(word: str) -> str:
-    """Return "php" for "php8.2". A library keeps its name: an upgrade may have left it behind."""
-    return word.rstrip("0123456789.")
 
 
 def _loaded_files(machine: Machine, unit_names: Collection[str]) -> set[str]:

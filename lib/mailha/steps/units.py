@@ -156,7 +156,7 @@ class WriteGuards(Step):
         write_guards(self.node, self._listed)
 
 
-class GuardStandby(Step):
+class GuardStandby(WriteGuards):
     """Stop the site's units on the standby, and allow only the cluster to start them.
 
     conflicts: other units on the standby that listen on one of the site's ports.
@@ -165,15 +165,12 @@ class GuardStandby(Step):
     title = "stop the site's services, and allow only the cluster to start them"
 
     def __init__(self, pair: Pair, conflicts: Sequence[str] = ()) -> None:
-        super().__init__(pair.standby)
-        self._listed = pair.site.contents
+        super().__init__(pair.standby, pair.site.contents)
         self._conflicts = conflicts
 
     def done(self) -> bool:
         """Return True if each unit has its guard and is stopped."""
-        if self.node.call(_lacks_guard, listed=self._listed.to_json()):
-            return False
-        return not running(self.node, [*self._listed.guarded, *self._conflicts])
+        return super().done() and not running(self.node, [*self._listed.guarded, *self._conflicts])
 
     def apply(self) -> None:
         """Write the guards, and stop the running units."""

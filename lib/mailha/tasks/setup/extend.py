@@ -86,7 +86,9 @@ def _additions(extension: Extension, repairs: Sequence[Step]) -> list[Step]:
             cluster.ApplyPatch(active, "add the MariaDB resource", database_patch),
             cluster.GuardProducts(pair.standby, [MARIADB.resource]),
         ]
-    result += [local_mail.RelayLocalMail(node, pair, new_programs) for node in pair.nodes]
+    result += [
+        local_mail.RelayLocalMail(node, pair, new_programs, keeps_files=True) for node in pair.nodes
+    ]
     result += [local_mail.SetRelayOrigin(node, active) for node in pair.nodes]
     result += repairs
     result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
@@ -109,8 +111,8 @@ def _disable_steps(extension: Extension) -> list[Step]:
 
 
 def _new_programs(extension: Extension) -> list[programs.Program]:
-    """Return the programs whose settings must be adjusted. Postfix has a step of its own."""
-    known = [programs.POSTFIX]
+    """Return the programs whose settings must be adjusted. A new Postfix has its own step."""
+    known = [] if extension.pair.site.mta else [programs.POSTFIX]
     if not extension.converts:
         known += programs.rows_for_site(extension.before)
     return [row for row in programs.rows_for_site(extension.pair.site.contents) if row not in known]

@@ -23,6 +23,7 @@ EXTENDS = (
     catalog.SITE_FILE,
     catalog.SITE_SYSTEM_DATA,
     catalog.PACKAGE_MISSING,
+    catalog.ADDRESS_OLD,  # change_questions completes the change first
     catalog.POSTFIX_MISSING,
     catalog.POSTFIX_QUEUE_STAYS,
     catalog.NOT_COMPARED,  # the other node may have any of these

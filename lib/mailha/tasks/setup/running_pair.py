@@ -22,6 +22,7 @@ from mailha.findings.finding import NOTE, Finding
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.products.catalog import mail_servers, of_resource
+from mailha.services import contents
 from mailha.site import watch_settings
 from mailha.site.model import Pair, Site
 from mailha.steps import config_sync, configuration, runner
@@ -51,10 +52,11 @@ class Work(NamedTuple):
     repairs: Sequence[Finding] = ()
 
 
-def find_work(machine: Machine, terminal: Terminal, *, is_whole_site: bool) -> Work:
+def find_work(machine: Machine, terminal: Terminal) -> Work:
     """Run `mailha check`, which needs no root login, and show what it leaves for setup."""
     report = safety.run_checks(machine, [], login=True)
     ignored = watch_settings.read(machine)[0].ignored
+    is_whole_site = machine.files.exists(contents.FILE)
     own, others, repairs = [], [], []
     for finding in report.findings:
         is_accepted = finding.check in ignored

@@ -21,7 +21,6 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.keys import public_key, remove_keys
 from mailha.pair.node import Node, local
 from mailha.pair.paths import DIRECTORY
-from mailha.services import contents
 from mailha.site import model
 from mailha.steps.interruptions import SIGNALS
 from mailha.steps.step import Step
@@ -262,26 +261,21 @@ class Setup:
         # At a terminal, a run that changes a setting does nothing else.
         is_only_change = is_change and is_at_terminal
         work = Work() if is_only_change else self._find_work(phase)
-        if not (any(work) or is_change or self._has_new_alert_settings()):
+        if not any(work) and not is_change:
             self._say("Setup has nothing to add or to repair.")
-            return
+            can_log_in = self.login.is_possible
+            if not alert_questions.needs_update(
+                self._terminal, self._questions, self._here, can_log_in
+            ):
+                return
         knows_peer = is_change or peers.peers(self._machine)
         nodes = self._both_nodes(self.login.peer() if knows_peer else self.login.ask())
         if read_phase(self._machine, nodes) is Phase.MIGRATING:
             self._follow_migration(nodes)
             return
         if phase is Phase.UPDATING and work.extends:  # only now is it known that no migration runs
-            is_whole_site = self._machine.files.exists(contents.FILE)
-            work = running_pair.find_work(
-                self._machine, self._terminal, is_whole_site=is_whole_site
-            )
-            work = work._replace(extends=True)
+            work = running_pair.find_work(self._machine, self._terminal)._replace(extends=True)
         self._update(nodes, work, is_only_change=is_only_change)
-
-    def _has_new_alert_settings(self) -> bool:
-        return alert_questions.needs_update(
-            self._terminal, self._questions, self._here, self.login.is_possible
-        )
 
     def _collect_changes(self, ask_changes: bool) -> None:
         """Find the answers that differ from the running pair. Raises errors.Failed."""
@@ -349,7 +343,7 @@ class Setup:
             self._terminal, self._questions, site
         ):
             return Work(extends=True)
-        work = running_pair.find_work(self._machine, self._terminal, is_whole_site=is_whole_site)
+        work = running_pair.find_work(self._machine, self._terminal)
         is_untested = unfinished.read([self._here], unfinished.CONVERSION)
         if is_untested or running_pair.has_new_overrides(self._questions, site):
             return work._replace(extends=True)
