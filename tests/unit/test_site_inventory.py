@@ -528,3 +528,9 @@ def test_standby_gets_a_link_that_replaces_a_packaged_directory(server):
     (server.root / "var/lib/redis").symlink_to("/data/redis")
     result = server.inventory()
     assert "/data" in result.directories and "/var/lib/redis" in result.files
+
+
+def test_system_directory_stays_although_a_job_names_it(server):
+    server.put("/var/lib/selinux/targeted/policy")
+    server.put("/etc/cron.d/save", "@daily root cp /var/lib/selinux/targeted/policy /tmp\n")
+    assert server.inventory().directories == ["/var/lib/redis"]

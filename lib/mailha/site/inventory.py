@@ -23,15 +23,16 @@ from mailha.services import contents, guards
 from mailha.site import machine_services, plugins, units, used_paths
 from mailha.site.docker import engine, storage
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
-from mailha.site.places import (ALWAYS_MOVING, PARENTS, SitePaths, has_users, is_volume, is_within,
-                                matches, read_text, topmost)
+from mailha.site.places import (ALWAYS_MOVING, PARENTS, SYSTEM_DIRECTORIES, SitePaths, has_users,
+                                is_volume, is_within, matches, read_text, topmost)
 from mailha.site.units import InventoryUnit
 from mailha.sync import own_files
 from mailha.sync.account_files import administrators
 from mailha.sync.selection import Selection
 
 _NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp", "/var/log",
-            "/var/cache", "/var/spool/postfix", "/var/lib/postfix", "/var/lib/mailha")
+            "/var/cache", "/var/spool/postfix", "/var/lib/postfix", "/var/lib/mailha",
+            *SYSTEM_DIRECTORIES)
 """These directories do not move, even if a service writes to a file in them."""
 
 _CONTAINER = re.compile(r"(?:docker|libpod|crio|cri-containerd)[-/]([0-9a-f]{12})[0-9a-f]{52}|"
@@ -189,7 +190,8 @@ def _follow_references(machine: Machine, database: PackageDatabase, result: Inve
     directories = [path for path in result.directories if path not in own]
     added = used_paths.UsedPaths(
         machine, database, used, pinned=pinned, needed=programs,
-        decided=["/etc", "/usr/local", *directories, *result.files, *result.kept, *moving, *own])
+        decided=["/etc", "/usr/local", *directories, *result.files, *result.kept, *moving, *own,
+                 *SYSTEM_DIRECTORIES])
     result.directories = sorted(topmost([*directories, *added.directories]))
     result.files = [path for path in (*result.files, *added.files) if path.rstrip("/") not in own]
     result.used, result.missing = added.directories, added.missing
