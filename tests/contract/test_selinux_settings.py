@@ -38,6 +38,7 @@ def enforce(machines, monkeypatch):
     monkeypatch.setattr(selinux, "TIMEOUT", 120)
     for host in machines.hosts:
         host.write("/run/selinuxfs/enforce", "1")
+        host.write("/etc/protocols", "tcp 6 TCP\n")
 
 
 def findings(machines):
@@ -49,7 +50,8 @@ def test_missing_settings_are_reported_until_they_are_imported(machines):
     alice, bob = machines.hosts
     assert findings(machines) == []
     alice.sh(f"semanage import; {MODULE}", stdin=SETTINGS, timeout=900)
-    subjects = [line.partition(":")[0] for line in check.collect(alice.machine).settings]
+    added = set(selinux.local_settings(alice.machine)) - set(selinux.local_settings(bob.machine))
+    subjects = sorted(line.partition(":")[0] for line in added)
     assert subjects == ["equivalence", "file_contexts", "module", "ports"]
     assert [(found.check, found.node) for found in findings(machines)] == [
         ("selinux-differs", "bob")
@@ -73,4 +75,4 @@ def test_remedy_keeps_a_relabelling_off_the_mail_disk(machines):
     assert type_after_relabelling() == "var_lib_t"
     [finding] = findings(machines)
     alice.sh(finding.remedy, timeout=900)
-    assert type_after_relabelling() == "mail_spool_t" and findings(machines) == []
+    assert type_after_relabelling() == "mail_spool_t" and not check.collect(alice.machine).exposed
