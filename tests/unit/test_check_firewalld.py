@@ -5,15 +5,16 @@ import pytest
 from fake_pair import FakePair
 
 from mailha.check import firewalld
+from mailha.node.firewall import FIREWALL_CMD, FIREWALLD
 
 
 def levels(added, *, active=True):
     machine, saved = FakePair().alice, "\n  target: default\n  services: smtp ssh\n"
-    machine.write(firewalld.PROGRAM, "")
-    machine.add_unit(firewalld.UNIT, active=active)
+    machine.write(FIREWALL_CMD, "")
+    machine.add_unit(FIREWALLD, active=active)
     outputs = {"--permanent": saved, "--list-all-zones": f" (active){saved}{added}\n\n"}
     for option, text in outputs.items():
-        machine.children.answer([firewalld.PROGRAM, option], stdout=f"public{text}".encode())
+        machine.children.answer([FIREWALL_CMD, option], stdout=f"public{text}".encode())
     with machine.process():
         rules = firewalld.temporary_rules(machine)
     return [finding.level for finding in firewalld.find_problems({"alice": rules})]

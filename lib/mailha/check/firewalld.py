@@ -14,23 +14,22 @@ from typing import Iterator, Mapping, Sequence
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
+from mailha.node import firewall
 from mailha.node.machine import Machine
-
-PROGRAM, UNIT = "/usr/bin/firewall-cmd", "firewalld.service"
 
 TIMEOUT = 10.0
 
 
 def temporary_rules(machine: Machine) -> list[str]:
     """Return the rules that the permanent configuration lacks. Raises errors.Failed."""
-    # firewall-cmd could start a stopped firewalld, through D-Bus.
-    if not machine.files.exists(PROGRAM) or machine.systemd.units([UNIT])[UNIT].active != "active":
+    if not firewall.runs_firewalld(machine):
         return []
     return sorted(set(_allowed(machine)).difference(_allowed(machine, "--permanent")))
 
 
 def _allowed(machine: Machine, *options: str) -> Iterator[str]:
-    output = machine.children.run([PROGRAM, *options, "--list-all-zones"], timeout=TIMEOUT).stdout
+    command = [firewall.FIREWALL_CMD, *options, "--list-all-zones"]
+    output = machine.children.run(command, timeout=TIMEOUT).stdout
     zone = ""
     for line in filter(str.strip, os.fsdecode(output).splitlines()):
         key, *values = line.split()

@@ -28,6 +28,8 @@ from mailha.node.machine import Machine
 
 EVERYONE = {4: "0.0.0.0/0", 6: "::/0"}
 
+FIREWALLD, FIREWALL_CMD = "firewalld.service", "/usr/bin/firewall-cmd"
+
 TIMEOUT = 4.0
 """Timeout for reading or loading the rules, in seconds."""
 
@@ -56,6 +58,12 @@ class Rules(NamedTuple):
 def nft_rules(text: str) -> Rules:
     """Return rules in the language of nft."""
     return Rules(["nft", "-f", "-"], text)
+
+
+def runs_firewalld(machine: Machine) -> bool:
+    """Return True if firewalld is running. FIREWALL_CMD could start it, through D-Bus."""
+    return machine.files.exists(FIREWALL_CMD) \
+        and machine.systemd.units([FIREWALLD])[FIREWALLD].active == "active"
 
 
 def read(machine: Machine) -> list[Rules]:
@@ -89,6 +97,11 @@ def read(machine: Machine) -> list[Rules]:
             for chain in iptables_chains.get((family, name), ()):
                 table = re.sub(rf"(?ms)^\tchain {re.escape(chain)} {{.*?^\t}}\n", "", table)
             native += table
+    # firewalld needs only the library of nftables.
+    if not native and not any("INPUT_ZONES" in part.text for part in parts) \
+            and runs_firewalld(machine):
+        raise errors.Failed("the rules of firewalld cannot be read without the nft command",
+                            remedy="install the package nftables")
     # A table with an owner, such as firewalld's, would vanish when nft exits.
     parts.append(nft_rules(re.sub(r"(?m)^\tflags owner.*$", "", native)))
     return [part for part in parts if part.text]
