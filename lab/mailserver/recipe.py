@@ -50,3 +50,7 @@ rm -f /etc/systemd/system/*.wants/postfix* /etc/systemd/system/*.wants/dovecot*
 rm -f /etc/rc?.d/S*postfix /etc/rc?.d/S*dovecot /etc/mailname
 """)
 """Dovecot with Postfix in front."""
+
+GUARDED_DOVECOT = Recipe("banning", (*DOVECOT.packages, "fail2ban", "opendkim"),
+                         before=DOVECOT.before, after=DOVECOT.after)
+"""The same with fail2ban and OpenDKIM, for machines that do not boot."""

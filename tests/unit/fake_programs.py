@@ -316,6 +316,9 @@ class FakeSockets:
     def local_addresses(self) -> Set[str]:
         return {canonical(address) for address in self.addresses}
 
+    def knock(self, endpoint: tuple[str, int], timeout: float) -> str:
+        return "" if any(listens(one, *endpoint) for one in self.listeners()) else "refused"
+
     def connect(self, endpoint: Endpoint, timeout: float) -> FakeConnection:
         """Connect to the process that listens on the endpoint, or raise ConnectionFailed."""
         self.connected.append(endpoint)

@@ -11,6 +11,7 @@ disks, space, addresses             disks and floating addresses
 nodes, site, companions, postfix    differences between the nodes
 needs           interfaces, accounts and programs that the standby lacks
 next_start      whether the running services could start again
+reach           ports that the standby can no longer reach
 config_sync     the present problems of config-sync
 certificates, logins, block_lists, mailboxes, settings      the mail server and the MTA
 flow, watch_settings                the last mail flow probe; the settings of mailha-watch.timer

@@ -29,9 +29,10 @@ from mailha.products.catalog import PRODUCTS, in_cluster
 from mailha.products.cyrus import users as cyrus
 from mailha.products.postfix import block_lists
 from mailha.products.product import ManagedResource, Product
+from mailha.products.programs import TRUSTED_TABLE
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
-from mailha.site import address_files, boot_addresses, service
+from mailha.site import address_files, boot_addresses, reach, service
 from mailha.site.watch_settings import LINK
 from mailha.sync.cluster import addresses as floating_addresses
 
@@ -80,6 +81,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                       machine, cluster, facts),
                   lambda: _add_needs(machine, cluster, facts),
                   lambda: _add_next_start(machine, cluster, facts),
+                  lambda: add_reach(machine, cluster, facts),
                   lambda: _add_old_addresses(machine, cluster, facts),
                   lambda: _add_boot_addresses(machine, cluster, facts),
                   lambda: _add_system(machine, cluster, facts),
@@ -240,6 +242,18 @@ def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:
 def _add_next_start(machine: Machine, cib: Cib, facts: Facts) -> None:
     units = [unit.name for unit in chain.from_iterable(facts.units.values())]
     facts.next_start = next_start.collect(machine, cib, units)
+
+
+def add_reach(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the paths to the site's ports, and the bans of nodes."""
+    if mail := service.find(cib):
+        facts.reach = reach.test(machine, mail, facts.node)
+    if machine.files.exists("/run/fail2ban/fail2ban.sock"):
+        text = read_text(machine, stonith.COROSYNC) + read_text(machine, TRUSTED_TABLE)
+        nodes = set(map(canonical, re.split(r"[\s/]", text))) - {""}
+        with contextlib.suppress(errors.Failed):        # before 0.11.2 there is no such command
+            bans = machine.children.run(["fail2ban-client", "banned"], timeout=TIMEOUT).stdout
+            facts.banned = sorted(address for address in nodes if f"'{address}'".encode() in bans)
 
 
 def _add_sources(machine: Machine, cib: Cib, facts: Facts) -> None:

@@ -28,6 +28,7 @@ from mailha.common import errors
 from mailha.flow.result import ProbeResult
 from mailha.node import documents
 from mailha.node.space import Space
+from mailha.site.reach import Reach
 from mailha.sync.outdated import Outdated
 from mailha.products.product import MailboxState
 
@@ -117,6 +118,7 @@ class Facts:
     next_start: see mailha.check.next_start.
     temporary_rules: see mailha.check.firewalld.
     selinux: see mailha.check.selinux.
+    reach, banned: see mailha.site.reach; the nodes' addresses that fail2ban has banned here.
     sync, outdated: see mailha.check.config_sync.
     unknown: the checks that could not be done.
     """
@@ -161,6 +163,8 @@ class Facts:
     sync: dict[str, str] = field(default_factory=dict)
     outdated: dict[str, Outdated] = field(default_factory=dict)
     next_start: list[StartProblem] = field(default_factory=list)
+    reach: Reach = field(default_factory=Reach)
+    banned: list[str] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
@@ -221,6 +225,7 @@ def parse(document: str) -> Facts:
                       for name, members in data.get("outdated", {}).items()},
             next_start=[documents.load(StartProblem, members)
                         for members in data.get("next_start", [])],
+            reach=documents.load(Reach, data.get("reach", {})), banned=list(data.get("banned", [])),
             unknown=list(data["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
         raise errors.Failed("this is not the output of 'mailha check --facts'",

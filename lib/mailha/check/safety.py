@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 
 import mailha
 from mailha.check import (addresses, cluster, config_sync, disks, fencing, firewalld, flow,
-                          mailboxes, nodes, ports, power, reboot, routed, selinux, services, space,
-                          watchdog)
+                          mailboxes, nodes, ports, power, reach, reboot, routed, selinux, services,
+                          space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.collecting import collect, collect_quickly, read_text
 from mailha.check.node import Facts, parse
@@ -230,7 +230,7 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                       *(f"on {node}: {reason}" for node in report.compared
                         for reason in situation.facts[node].unknown)]
     report.findings = [*cluster_findings(situation), *nodes.find_problems(situation, answer_times),
-                       *addresses.find_problems(situation),
+                       *addresses.find_problems(situation), *reach.find_problems(situation),
                        *ports.find_problems({node: facts.ports
                                              for node, facts in situation.facts.items()},
                                             nodes.active_nodes(situation)),

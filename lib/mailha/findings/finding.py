@@ -26,6 +26,7 @@ _TEXTS = ("level", "found", "why", "remedy", "node", "resource")
 _KIND_BY_LEVEL = {(catalog.FENCING_UNRELIABLE.name, WARNING): catalog.FENCING_UNRELIABLE,
                   (catalog.FIREWALL_DIFFERS.name, NOTE): catalog.FIREWALL_DIFFERS,
                   (catalog.SITE_SETTING.name, NOTE): catalog.SITE_SETTING,
+                  (catalog.SMTP_UNREACHABLE.name, CRITICAL): catalog.SMTP_UNREACHABLE,
                   (catalog.POSTFIX_QUEUE_STAYS.name, NOTE): catalog.POSTFIX_QUEUE_STAYS}
 """The rows that their level distinguishes from a worse row with the same name."""
 

@@ -12,7 +12,7 @@ import errno
 import os
 import time
 from socket import (AF_INET, AF_INET6, AF_NETLINK, AF_UNIX, SOCK_CLOEXEC, SOCK_RAW, SOCK_STREAM,
-                    inet_ntop, inet_pton, socket)
+                    SO_LINGER, SOL_SOCKET, TCP_QUICKACK, inet_ntop, inet_pton, socket)
 from socket import timeout as SocketTimeout
 from struct import pack, unpack_from
 from typing import Callable, Iterator, NamedTuple, Union
@@ -110,6 +110,22 @@ class Sockets:
         Raises ConnectionFailed.
         """
         return connect(endpoint, timeout)
+
+    def knock(self, endpoint: tuple[str, int], timeout: float) -> str:
+        """Return "" if a port is open, else a ConnectionFailed.cause. The server sees no client.
+
+        fail2ban can count any session without a login. So the handshake's last packet is held
+        back, and a reset is sent in its place, as in HAProxy's checks.
+        """
+        try:
+            with socket(AF_INET6 if ":" in endpoint[0] else AF_INET) as client:
+                client.setsockopt(IPPROTO_TCP, TCP_QUICKACK, 0)
+                client.setsockopt(SOL_SOCKET, SO_LINGER, pack("ii", 1, 0))
+                client.settimeout(timeout)
+                client.connect(endpoint)
+        except OSError as error:
+            return _failure("", error).cause
+        return ""
 
 
 # Address formats, and the addresses that a listener serves

@@ -29,6 +29,7 @@ addresses           the floating addresses, and their agents
 address_files       the files that contain the floating address
 address_agent       ocf:mailha:address-command; address_move runs its command
 routed              whether an address that a command moves has arrived
+reach               whether the standby reaches the ports of the site
 handshake           the banner and the certificate of one port
 observation         the listeners, banners and certificates of a running site
 messages            the site's stored and queued messages

@@ -17,7 +17,6 @@ from mailha.cluster import pacemaker
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.pacemaker import Status
 from mailha.node.machine import Machine
-from mailha.node.sockets import ConnectionFailed
 from mailha.site import address_move
 from mailha.site.address_agent import MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.address_move import QUERY_TIMEOUT, AddressMove
@@ -129,7 +128,7 @@ def test_from_outside(machine: Machine, address: RoutedAddress, here: str) -> No
         return
     is_reached, value = _connect(machine, address.ip), ""
     # A standby that cannot reach its own gateway knows nothing about the address.
-    if is_reached is False and _has_lost_gateway(machine, here):
+    if is_reached is False and has_lost_gateway(machine, here):
         is_reached = None
     if is_reached is not None:
         failures = 0 if is_reached else (address.failures or 0) + 1
@@ -137,7 +136,7 @@ def test_from_outside(machine: Machine, address: RoutedAddress, here: str) -> No
     pacemaker.set_attribute(machine, _test_attribute(address), value, QUERY_TIMEOUT)
 
 
-def _has_lost_gateway(machine: Machine, here: str) -> bool:
+def has_lost_gateway(machine: Machine, here: str) -> bool:
     """Return True if only this node's pings fail. Some gateways never answer."""
     counts = pacemaker.attributes(machine, "pingd", QUERY_TIMEOUT)
     return counts.get(here) == "0" and set(counts.values()) != {"0"}
@@ -147,11 +146,9 @@ def _connect(machine: Machine, ip: str) -> bool | None:
     """Return whether a port is open; None after a refusal, as while the services restart."""
     causes = set()
     for port in TEST_PORTS:
-        try:
-            machine.sockets.connect((ip, port), CONNECT_TIMEOUT).close()
+        causes.add(machine.sockets.knock((ip, port), CONNECT_TIMEOUT))
+        if "" in causes:
             return True
-        except ConnectionFailed as error:
-            causes.add(error.cause)
     return None if "refused" in causes else False
 
 

@@ -22,7 +22,7 @@ from mailha.flow.result import OK
 from mailha.flow.result import read as read_probe
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history, schedule
+from mailha.site import history, reach, schedule
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import backups, comparison, failovers, hardware, parts, served, topics
@@ -96,7 +96,8 @@ def refresh(machine: Machine, view: View, settings: WatchSettings, *, by_hand: b
     probe.run(machine, view.service, settings, by_hand=by_hand)
     _record_serving(machine)
     last = comparison.read(machine)
-    if by_hand or last is None or last.is_due(machine.clock.wall(), view.layout, settings.ignored):
+    if by_hand or last is None or last.is_due(machine.clock.wall(), view.layout, settings.ignored) \
+            or reach.has_failed_since(machine, last.time):
         comparison.run(machine, view.service)
 
 
@@ -161,7 +162,7 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
         situation.here, now, findings=findings,
         unknown=[*facts.unknown, *(compared.unknown if compared else ())],
         mail=parts.mail(situation, service, findings, now),
-        flow=parts.flow(situation, service, flow.last_probe(situation)),
+        flow=parts.flow(situation, service, flow.last_probe(situation), findings),
         takeover=parts.takeover(situation, service, findings, compared),
         nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
         copy=parts.copy(situation), fencing=parts.fencing(situation, findings),

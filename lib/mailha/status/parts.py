@@ -68,8 +68,8 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
     return part
 
 
-def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, float] | None
-         ) -> FlowPart:
+def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, float] | None,
+         findings: Sequence[Finding] = ()) -> FlowPart:
     """Return the line that shows the result of the last probe, or why there is none."""
     node = service.node(situation.status)
     for address in situation.routed:
@@ -79,6 +79,9 @@ def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, 
     if probed:
         result, age = probed
         state, text = result.verdict()
+        for finding in findings:
+            if finding.check == catalog.PORT_UNREACHABLE.name and state != CRITICAL:
+                state, text = _STATE_BY_LEVEL[finding.level], finding.found
         return FlowPart(state, f"{text} (probed {duration(age)} ago)", result.time, result.tests,
                         result.queue_age)
     if node is None:

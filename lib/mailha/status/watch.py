@@ -22,7 +22,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.flow import result
 from mailha.node.machine import Machine
-from mailha.site import history, monitor_pause, routed, watch_settings
+from mailha.site import history, monitor_pause, reach, routed, watch_settings
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, gather, parts, prometheus, text, topics
 from mailha.status.gather import View
@@ -56,6 +56,9 @@ def run(machine: Machine, log: Log) -> View | Finding:
                 routed.watch(machine, address, view.situation.here, log)
             except errors.MailhaError as error:
                 log(str(error))
+        if view.active not in (None, view.situation.here) and not view.situation.status.changing:
+            with contextlib.suppress(errors.MailhaError):       # the next comparison reports it
+                reach.watch(machine, view.service, view.situation.here)
     if isinstance(view, View) and view.is_serving:
         try:
             gather.refresh(machine, view, settings, by_hand=False)

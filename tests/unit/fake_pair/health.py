@@ -46,6 +46,7 @@ def collect(machine, cib, name, release):
         facts = collecting.Facts(name, machine.clock.wall())
     else:
         facts = collecting.collect_quickly(machine, cib, name)
+        collecting.add_reach(machine, cib, facts)
     facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
     facts.addresses = sorted(machine.sockets.addresses)
     facts.watch = watch_settings.collect(machine)

@@ -46,10 +46,14 @@ class FakeProvider:
             machine.systemd.add(UNIT, FakeUnit())
             machine.functions["observation.reachable"] = self._reachable
             machine.sockets.connect = self._connect
+            machine.sockets.knock = self._knock
 
     def _reachable(self, machine, address, ports):
         holder = self._pair.reach(address)
         return ports if holder and (address != self._ip or holder.name == self.node) else []
+
+    def _knock(self, endpoint, timeout):
+        return "" if self._reachable(None, endpoint[0], [endpoint[1]]) else "timeout"
 
     def _connect(self, endpoint, timeout):
         if not self._reachable(None, endpoint[0], [endpoint[1]]):
