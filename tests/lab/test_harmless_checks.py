@@ -12,6 +12,8 @@ from conftest import SUITE
 from probed_site import ADDRESS, ADDRESS6, LOG, ProbedSite
 from waiting import wait_for
 
+from mailha.node import editing
+from mailha.products import programs
 from mailserver.recipe import GUARDED_DOVECOT
 from twonode import layer
 from twonode.bare import BareSandbox
@@ -67,6 +69,7 @@ from mailha.node.systemd import Unit
 machine, next_start.TIMEOUT = Machine(), 100
 machine.systemd.running = next_start.records.is_active = lambda *_: True
 machine.systemd.units = lambda names, **_: {n: Unit(n, "loaded", "active", "") for n in names}
+machine.cgroups.processes = lambda group: []
 cluster = cib.parse(b'''<cib><configuration><nodes><node id="1" uname="alice"/></nodes><resources>
 <primitive id="imap" class="ocf" provider="mailha" type="dovecot"><instance_attributes id="a">
 <nvpair id="b" name="require_mount" value="false"/></instance_attributes></primitive>
@@ -107,6 +110,26 @@ def test_look_from_the_standby_is_not_logged_whereas_a_plain_connection_is_banne
     assert f"CONNECT from [{STANDBY}]" in site.log(), "postscreen has answered"
     site.sh(f"fail2ban-client unban {STANDBY}")
     assert not bans(site)
+
+
+def fail2ban_script(site, text):
+    script = editing.shell_function() + programs.CONFIGURE_VARIABLES + text
+    return site.sh(shlex.join(["sh", "-euc", script, "sh", ADDRESS, f"192.0.2.1 {STANDBY}"]))
+
+
+def test_setup_adds_the_nodes_to_each_jail_and_keeps_the_administrators_addresses(site):
+    own, row = "/etc/fail2ban/jail.d/own.conf", programs.FAIL2BAN
+    site.sh(f"printf '[DEFAULT]\nignoreip = ::1 192.0.2.0/24\n' >{own}")
+    assert "ignoreip" not in fail2ban_script(site, row.inspect)
+    site.sh(f"printf '[dovecot]\nignoreip=192.0.2.22 ; office\n  10.0.0.0/8\n' >{own}")
+    assert f"{own}:ignoreip={STANDBY}" in fail2ban_script(site, row.inspect)
+    fail2ban_script(site, row.configure + row.reload)
+    assert not fail2ban_script(site, row.inspect)
+    for jail, kept in ("postfix", []), ("dovecot", ["192.0.2.22", "10.0.0.0/8"]):
+        ignored = site.sh(f"fail2ban-client get {jail} ignoreip").split()
+        assert {"192.0.2.1", STANDBY, *kept} <= set(ignored)
+    python(site, CONNECT, on_standby=True)
+    wait_for("fail2ban", lambda: f"Ignore {STANDBY} by ip" in site.sh("cat /var/log/fail2ban.log"))
 
 
 @pytest.mark.parametrize(

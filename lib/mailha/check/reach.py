@@ -25,7 +25,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     for address in active.banned:
         found = f"fail2ban on {active.node} has banned {address}, the address of a node"
         why = "That node cannot send its local mail. A ban on all ports can get a node fenced."
-        remedy = f"fail2ban-client unban {address}; and add that address to ignoreip"
+        remedy = f"fail2ban-client unban {address}; add it to ignoreip, as 'mailha setup' does"
         yield Finding(catalog.NODE_BANNED, WARNING, found, why, remedy, active.node)
     on_the_way = [canonical(address.ip) for address in situation.routed if not address.has_arrived]
     for standby in situation.facts.values():

@@ -543,9 +543,36 @@ POSTGRESQL = Program(
 """,
 )
 
+_JAIL_DEFAULTS = "/etc/fail2ban/paths-overrides.local"
+"""fail2ban reads this file before jail.conf, so its value never hides the administrator's."""
+_JAILS = [f"/etc/fail2ban/jail.{name}" for name in ("conf", "local", "d/*.conf", "d/*.local")]
+
+_IGNORE_NODES = Setting(
+    "fail2ban-ignoreip",
+    Loss.MINOR,
+    "fail2ban can ban the standby for its local mail.",
+    find=f"""\
+# Print the nodes that one of the enabled jails does not ignore.
+for node in $(fail2ban-client -d 2>/dev/null | python3 -Ic 'import ipaddress as ip, re, sys
+for jail in re.split(r"(?m)^..add., ", sys.stdin.read())[1:]:
+    words = re.findall(r"\\b(?:\\d+\\.){{3}}[\\d./]+", " ".join(re.findall("addignoreip.*", jail)))
+    for node in sys.argv[1:]:
+        if not any(ip.ip_address(node) in ip.ip_network(word, False) for word in words):
+            print(node)' $nodes | sort -u); do
+    for file in {_JAIL_DEFAULTS} $(grep -ls '^ignoreip' {" ".join(_JAILS)}); do
+        ! {{ grep -s '^ignoreip' "$file" || echo; }} | grep -qvwF $node ||
+            lacks "$file" ignoreip=$node
+    done
+done""",
+    apply="""\
+grep -qs '^ignoreip' "$file" || edit "$file" append '[DEFAULT]' 'ignoreip ='
+edit "$file" change "(ignoreip\\s*[=:])(?!.*\\\\b${name#*=}\\\\b) *(.*)" "\\\\1 ${name#*=} \\\\2"
+""",
+)
+
 FAIL2BAN = Program(
     units=("fail2ban.service",),
-    files=("/etc/logrotate.d/fail2ban",),
+    files=("/etc/logrotate.d/fail2ban", _JAIL_DEFAULTS, *_JAILS),
     settings=[
         Setting(
             "fail2ban-logrotate",
@@ -556,8 +583,10 @@ FAIL2BAN = Program(
     lacks /etc/logrotate.d/fail2ban '||true'
 """,
             apply="edit $file change '(?!.*[|][|]).*fail2ban-client flushlogs.*' '\\g<0> || true'",
-        )
+        ),
+        _IGNORE_NODES,
     ],
+    reload="! fail2ban-client ping >/dev/null 2>&1 || fail2ban-client reload",
     note="fail2ban runs on the active node only, and does not protect SSH on the standby.",
 )
 

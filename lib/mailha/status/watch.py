@@ -8,6 +8,7 @@ alerts, so a split cluster may send an alert twice.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from typing import Callable
 
