@@ -71,6 +71,9 @@ jobs:
   venv:
     runs-on: ubuntu-24.04
     steps:
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.14"
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
