@@ -35,7 +35,7 @@ def read(machine: Machine, more: Iterable[str] = ()) -> dict[str, Any]:
 
     more: other paths to read if they exist.
     """
-    files = repositories.read(machine, [*_FILES, *map(glob.escape, more)])
+    files = repositories.read(machine, [*_FILES, *(glob.escape(path) for path in more)])
     keys = []
     for _, _, text in _sections(files):
         for path in _LOCAL_URL.findall(" ".join(_KEYS.findall(text))):
