@@ -50,6 +50,9 @@ FOR_WATCHED_TOWN = Recipe("watched", (
 FOR_WITNESSED_TOWN = Recipe("witnessed", (
     *FOR_TOWN.packages, "sbd", "corosync-qdevice", "corosync-qnetd"),
     before=_ARCHIVE, after=_AS_INSTALLED)
+FOR_MANAGED_SHOP = Recipe("managed", (
+    "sudo", "postfix", "dovecot-imapd", "dovecot-lmtpd", "network-manager", "firewalld",
+    "nftables"), before=_ARCHIVE, after=_AS_INSTALLED)
 """The archive of each site."""
 
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get --quiet=2 --yes install >/dev/null"
