@@ -7,6 +7,7 @@ import pytest
 from two_machines import CHECKOUT
 
 from mailha.common import errors
+from mailha.pair import copying
 from mailha.services import guards
 from mailha.steps import configuration, packages, units
 
@@ -81,6 +82,25 @@ def test_pins_holds_and_snaps_count_although_no_package_is_missing(machines):
     step.apply()
     assert (bob.read("/etc/apt/preferences.d/rsync"), bob.sh("apt-mark showhold")) == (pin, "rsync")
     assert step.done()
+
+
+def test_local_repository_is_named_and_its_copy_is_used(machines):
+    alice, bob = machines.hosts
+    top = "/var/spool/bluemind-pkgs"
+    for host in machines.hosts:
+        host.sh(f"mkdir {top}; rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")
+    alice.write("/tmp/p/DEBIAN/control", "Package: bm-core\nVersion: 5.1.0\nArchitecture: all\n"
+                "Maintainer: root\nDescription: stand-in\n")
+    alice.write("/etc/apt/sources.list.d/bm.list", f"deb [trusted=yes] file://{top} ./\n")
+    alice.sh(f"""cd {top}; dpkg-deb -b /tmp/p p.deb; dpkg -i p.deb
+{{ cat /tmp/p/DEBIAN/control; echo Filename: ./p.deb; stat -c 'Size: %s' p.deb
+  printf 'SHA256: %.64s\\n' "$(sha256sum p.deb)"; }} >Packages""")
+    step = packages.InstallPackages(machines.nodes[1], alice.node, ["bm-core"], [])
+    with pytest.raises(errors.Failed, match=f"rsync -aLR {top}/ bob:/"):
+        step.apply()
+    copying.rsync(*machines.nodes, ["-aLR"], f"{top}/", "/")
+    step.apply()
+    assert bob.node.succeeds(["dpkg", "-s", "bm-core"])
 
 
 def test_needrestart_restarts_neither_the_cluster_nor_a_guarded_unit(machines):

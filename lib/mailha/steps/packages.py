@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from dataclasses import dataclass, field
 from typing import Any, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.node import Node
+from mailha.pair.node import CommandFailed, Node
 from mailha.site.packages import (BASE, DPKG, MACHINE, SITE, PackageDatabase, is_docker, kind_of,
                                   matcher)
 from mailha.site.places import matches
@@ -123,6 +124,11 @@ def _lacks_repositories(machine: Machine, files: dict[str, Any]) -> bool:
 @remote("packages.add_repositories")
 def _add_repositories(machine: Machine, files: dict[str, Any]) -> None:
     repositories.write(machine, _missing_repositories(machine, files))
+
+
+@remote("packages.in_directory")
+def _in_directory(machine: Machine, directory: str) -> list[str]:
+    return repositories.package_files(machine, directory)
 
 
 def _required_packages(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> set[str]:
@@ -236,14 +242,32 @@ class _Comparison:
                 f"{source.name} runs {self.model.system}, but {standby.name} runs "
                 f"{self.present.system}", remedy=f"install {self.model.system} on {standby.name}")
         if self.model.manager != "apt":
-            standby.call(rpm.simulate, timeout=TIMEOUT, requests=self.requests,
-                         files=self.repositories)
+            try:
+                standby.call(rpm.simulate, timeout=TIMEOUT, requests=self.requests,
+                             files=self.repositories)
+            except CommandFailed:
+                self._check_local_repositories()
+                raise
             return PackagePlan(list(self.requests))
         outcome = standby.call(apt.simulate, timeout=TIMEOUT, requests=self.requests,
                                files=self.repositories)
         self._check_available(outcome)
         self._check_changes(outcome["install"], outcome["remove"])
         return PackagePlan(sorted({*self.requests, *outcome["install"]}), outcome["remove"])
+
+    def _check_local_repositories(self) -> None:
+        """Raise errors.Failed if the standby lacks packages of a local repository."""
+        source, standby = self._source, self._standby
+        for _, text in self.repositories.values():
+            for directory in repositories.local_directories(text):
+                offered, present = (node.call(_in_directory, timeout=300, directory=directory)
+                                    for node in (source, standby))
+                if set(offered) - set(present):
+                    command = shlex.join(["rsync", "-aLR", f"{directory}/", f"{standby.name}:/"])
+                    raise errors.Failed(
+                        f"{source.name} installs packages from its directory {directory}, and "
+                        f"{standby.name} lacks them", remedy="copy the directory to the same path "
+                        f"on {standby.name}, for example on {source.name}: {command}")
 
     def _check_available(self, outcome: dict[str, Any]) -> None:
         source, standby = self._source.name, self._standby.name
@@ -252,6 +276,7 @@ class _Comparison:
                             ("unknown", f"install the same .deb on {standby}")):
             names = [f"{name} {self.requests[name]}".strip() for name in outcome[key]]
             if names:
+                self._check_local_repositories()
                 if outcome["update_error"]:
                     remedy = f"fix 'apt update' on {standby} ({outcome['update_error']}), " \
                              f"or {remedy}"

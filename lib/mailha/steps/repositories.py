@@ -10,6 +10,7 @@ import glob
 import os
 import re
 from typing import Any, Iterable, Iterator, NamedTuple
+from urllib.parse import unquote
 
 from mailha.node import editing
 from mailha.node.files import failure
@@ -22,6 +23,8 @@ _OTHER_FILES = ("/etc/apt/trusted.gpg", "/etc/apt/trusted.gpg.d/*", "/etc/apt/au
 _FRAGMENT_NAMES = {"/etc/apt/sources.list": "mailha.list", "/etc/apt/trusted.gpg": "mailha.gpg",
                    "/etc/apt/auth.conf": "mailha.conf", "/etc/apt/preferences": "mailha.pref"}
 """The name in the standby's *.d directory for each main file of the source node."""
+
+_LOCAL_URI = re.compile(r"(?<![\w+])(?:file|copy|dir):/*(/\S+)")
 
 
 def read(machine: Machine, patterns: Iterable[str]) -> dict[str, Any]:
@@ -115,8 +118,32 @@ def read_apt(machine: Machine) -> dict[str, Any]:
 
 def _is_usable(machine: Machine, uri: str) -> bool:
     scheme, _, path = uri.partition(":")
-    return scheme != "cdrom" and (scheme not in ("file", "copy", "mirror+file")
-                                  or machine.files.exists(path))
+    if scheme == "mirror+file":
+        return machine.files.exists(path)
+    return scheme != "cdrom" and has_directories(machine, uri)
+
+
+def local_directories(text: str) -> list[str]:
+    """Return the directories that a source list or a .repo file names as repositories."""
+    directories = []
+    without_keys = re.sub(r"(?m)^[ \t]*#.*|^(gpg|mirrorlist|metalink).*(\n[ \t].*)*", "", text)
+    for path in _LOCAL_URI.findall(without_keys):
+        # Keep what precedes a variable such as $basearch.
+        directories.append(os.path.normpath(unquote(re.sub(r"[^/]*\$.*", "", path))))
+    return directories
+
+
+def has_directories(machine: Machine, text: str) -> bool:
+    """Return False if an entry names a directory that is missing or empty on this machine."""
+    return all(machine.files.names(path) for path in local_directories(text))
+
+
+def package_files(machine: Machine, directory: str) -> list[str]:
+    """Return the names of the packages in a local repository."""
+    packages = []
+    for _, _, names in os.walk(machine.root + directory):
+        packages += [name for name in names if name.endswith((".deb", ".rpm"))]
+    return packages
 
 
 def missing_apt(machine: Machine, files: dict[str, Any], prefix: str = "") -> dict[str, Any]:

@@ -73,7 +73,7 @@ def missing(machine: Machine, files: dict[str, Any]) -> dict[str, Any]:
             changes[path] = [mode, text]
     present = {name: (path, text) for path, name, text in _sections(local)}
     for path, name, text in _sections(files):
-        if _DISABLED.search(text):
+        if _DISABLED.search(text) or not repositories.has_directories(machine, text):
             continue
         if name in present:
             target, own = present[name]
