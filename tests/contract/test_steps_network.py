@@ -186,6 +186,14 @@ def test_mail_does_not_leave_from_an_unchecked_address(machines, pair):
     assert "unlike 2001:db8::11, the source address 2001:db8::12 has no PTR record" in ipv6
     assert private.startswith("note:") and "10.0.0.5 is a private address" in private
 
+    # An MTA without a source address, and records only for the floating address.
+    alice.write(contents.FILE, pair.site.contents._replace(address="192.0.2.80").to_json())
+    unbound = f"""cd {LIBRARY}/..; python3 -c "from mailha.check import senders
+print(senders.notes(senders.Machine(), ['192.0.2.12']))" """
+    assert "unlike 192.0.2.80, the source address 192.0.2.12 has no PTR" in alice.sh(unbound)
+    assert alice.sh(f"postconf -e smtp_bind_address=192.0.2.80; {unbound}") == "[]"
+    alice.sh("postconf -X smtp_bind_address")
+
     loss = f"{new} has no PTR record and is not permitted by the SPF record of shop.example"
     assert loss in program_settings.configure(pair, [programs.POSTFIX])
     check = f"""cd {LIBRARY}/..; python3 $options -c "from mailha.check import senders

@@ -16,9 +16,12 @@ from mailha.common import errors
 from mailha.node import routes
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
+from mailha.products import programs
 from mailha.products.postfix import settings as postfix
+from mailha.services.contents import Contents
 from mailha.site import address_files, dns_records
 from mailha.site.dns_records import AddressRecords
+from mailha.site.docker import engine
 
 MAX_DOMAINS = 12
 TIMEOUT = 10.0
@@ -78,6 +81,11 @@ def read_mta(machine: Machine) -> SendingMta:
     domains = [name for name in dict.fromkeys(names)
                if re.fullmatch(r"(?!localhost\.)[\w-]+(\.[\w-]+)+", name)]
     return SendingMta(domains[:MAX_DOMAINS], versions)
+
+
+def is_bound_by_setup(site: Contents) -> bool:
+    """Return True if setup can make the site send from the floating address."""
+    return engine.is_mail_server(site) or any(row.bind for row in programs.rows_for_site(site))
 
 
 def effective_sources(bound: Sequence[str], own: Sequence[str]) -> list[str]:

@@ -18,6 +18,7 @@ from mailha.node.sockets import canonical
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node
 from mailha.products import programs
+from mailha.site import senders
 from mailha.site.docker import engine
 from mailha.site.model import Pair
 from mailha.steps import corosync, docker, runner
@@ -166,11 +167,16 @@ class Keeping:
         change += f": {files}." if files else ", and from any script that runs at boot."
         if networks := self._networks_without_own_address():
             change += f" Enter an unused address in {' and one in '.join(networks)} instead."
+        restart = f"Restart {name}. {kept.UNIT} keeps the mail arriving"
+        if senders.is_bound_by_setup(self._pair.site.contents):
+            restart += " and leaving as before."
+        else:
+            restart += f". Mail leaves from the new address, unless you bind the MTA to {ips}."
         parts = [
             f"{change} Do not apply the change to the running network.",
             f"In /etc/hosts on both machines, {name} must have its own address. Allow that "
             f"address wherever {name} connects: LDAP, databases, backup, the BMCs.",
-            f"Restart {name}. {kept.UNIT} keeps the mail arriving and leaving as before.",
+            restart,
             f"Log in to {name} only at its own address from then on. Run 'mailha setup' again "
             "here: it continues with the plan. 'mailha setup --undo' cancels it.",
         ]

@@ -40,9 +40,10 @@ def ask(terminal: Terminal, questions: Questions, pair: Pair, *, reuse: bool) ->
 def warn_of_dns(terminal: Terminal, pair: Pair, ip6: str) -> None:
     """Name the DNS records that outgoing mail will lack, while there is time to add them."""
     floating = [pair.site.ip, canonical(ip6)] if ip6 else [pair.site.ip]
+    bound = floating if senders.is_bound_by_setup(pair.site.contents) else []
     with contextlib.suppress(CommandFailed):
         sources = senders.effective_sources(
-            floating, pair.standby.call(senders.own_sources, floating=floating))
+            bound, pair.standby.call(senders.own_sources, floating=floating))
         for remark in pair.active.call(senders.remarks_before_binding, sources=sources):
             terminal.say(remark)
 
