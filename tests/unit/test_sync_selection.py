@@ -192,9 +192,8 @@ class TestProfiles:
                      "/var/lib/bm-ca/cacert.pem", "/etc/bm/mcast.id", "/etc/bm/bm-core.tok"):
             assert selection.why_not(path) == "", path
 
-    @pytest.mark.parametrize("path", ["/etc/bm/bm-lmtpd.disabled", "/etc/bm/continuous.clone",
-                                      "/etc/bm/default", "/etc/bm/bm.ini.10.0.0.1",
-                                      "/etc/init.d/bm-iptables"])
+    @pytest.mark.parametrize("path", ["/etc/bm/bm-core.disabled", "/etc/bm/continuous.clone",
+                                      "/etc/bm/default", "/etc/bm/bm.ini.10.0.0.1"])
     def test_node_specific_bluemind_files_are_not_copied(self, path: str) -> None:
         assert self.selection("bluemind").why_not(path)
 

@@ -73,7 +73,7 @@ def test_copied(alice: SyncNode, path: str) -> None:
 
 
 @pytest.mark.parametrize("path", [
-    "/etc/fstab", "/etc/zabbix/agent.conf", "/usr/local/data/file", "/etc/bm/core.disabled",
+    "/etc/fstab", "/etc/zabbix/agent.conf", "/usr/local/data/file", "/etc/bm/bm-core.disabled",
     "/opt/tool/__pycache__/a.pyc", "/etc/aliases.before-mailha", "/etc/passwd+", "/etc/nshadow",
     "/etc/shadow.1234", "/etc/sudoers.d/a", "/etc/ssh/ssh_config", "/etc/nftables.conf",
     "/etc/systemd/system/mailha-a.service", "/etc/systemd/system/a.service.d/50-pacemaker.conf",

@@ -17,6 +17,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import firewall
 from mailha.node.machine import Machine
+from mailha.products.bluemind.firewall import internal_ports
 from mailha.services.contents import Contents
 from mailha.site import closed_ports, observation
 from mailha.site.docker import engine
@@ -46,6 +47,7 @@ def collect(machine: Machine, site: Contents, *, is_active: bool) -> PortFacts:
                                   if listener.port in facts.tested
                                   and not listener.address.startswith(("127.", "::1"))})
         rules, table = firewall.read(machine), closed_ports.table(machine, site.floating)
+        facts.tested = sorted(set(facts.tested) - internal_ports(rules))
         if table and not is_active:
             rules.append(firewall.nft_rules(table))
         for address in site.floating:

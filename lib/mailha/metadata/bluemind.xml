@@ -51,8 +51,8 @@ stop succeeds when no process is left. PostgreSQL and bm-core are killed only at
 timeout. Other services are killed after 90 s, or after 30 s if they write no data.
 
 A guard in each unit allows only the cluster to start it, so a package update on the standby starts
-nothing. Disable the units to avoid a warning. systemd continues to run bm-pimp, bm-iptables,
-memcached and telegraf on every node.</longdesc>
+nothing. Disable the units to avoid a warning. Leave bm-iptables enabled: start runs it and bm-pimp
+before the services. The resource does not run other units, such as memcached and telegraf.</longdesc>
 <shortdesc lang="en">Runs the services of a BlueMind mail server</shortdesc>
 <parameters>
 <parameter name="services" required="0">

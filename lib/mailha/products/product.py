@@ -288,6 +288,10 @@ class Product:
         """Return True if its agent starts and stops a unit."""
         return any(fnmatch(unit, pattern) for pattern in (*self.units, *self.other_units))
 
+    def leaves_out(self, machine: Machine, daemons: Collection[str]) -> set[str]:
+        """Return those running units that runs_unit() accepts, but the agent would not start."""
+        return set()
+
     def address(self, machine: Machine) -> str:
         """Return the address that its configuration requires, "" if any address works."""
         return ""

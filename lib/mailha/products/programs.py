@@ -675,7 +675,7 @@ DUMPS = (
     ),
     Dump(
         "postgresql",
-        ("postgresql.service", "postgresql[@-]*.service"),
+        ("postgresql.service", "postgresql[@-]*.service", "bm-postgresql.service"),
         ("pgsql",),
         "sql",
         """\

@@ -96,8 +96,8 @@ class Inventory:
 
 def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit], *,
             stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = (),
-            taken: Sequence[str] = (), system_users: bool = False, with_docker: bool = False
-            ) -> Inventory:
+            taken: Sequence[str] = (), system_users: bool = False, with_docker: bool = False,
+            of_server: Sequence[str] = ()) -> Inventory:
     """Return the inventory of this machine.
 
     all_units: all units on the machine.
@@ -107,11 +107,12 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     taken: directories that the cluster already mounts.
     system_users: True if the mail users are system accounts.
     with_docker: True if Docker is the mail server.
+    of_server: units of the mail server that look like the machine's, such as its firewall.
 
     Raises errors.Failed.
     """
     result = Inventory(selinux=selinux.mode(machine) == selinux.ENFORCING)
-    _classify_units(machine, database, all_units, result, stays, both)
+    _classify_units(machine, database, all_units, result, stays, both, of_server)
     table = storage.machine_mounts(machine) if with_docker else mounts.mounts(machine)
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
                              in (mounts.NFS, mounts.NETWORK, mounts.CLUSTER)
@@ -222,11 +223,13 @@ def _has_data(machine: Machine, directory: str) -> bool:
 
 
 def _classify_units(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit],
-                    result: Inventory, stays: Sequence[str], both: Sequence[str]) -> None:
+                    result: Inventory, stays: Sequence[str], both: Sequence[str],
+                    of_server: Sequence[str]) -> None:
     """Assign each unit and its package to the site or to the machine."""
     # A running pair keeps its decisions: the data of these units are on the mail disk.
     listed = {unit.name for unit in contents.read(machine).units
               if guards.owner(machine, unit.name)} if machine.files.exists(contents.FILE) else set()
+    listed.update(of_server)
     all_units = [replace(unit, of_system=False) if unit.name in listed else unit
                  for unit in all_units]
     decided = {unit.family for unit in all_units if unit.name in listed}

@@ -35,6 +35,9 @@ SYSTEM_DIRECTORIES = """
 """.split()
 """These never move, whichever package owns them. Setup returns one that release 1.1 has moved."""
 
+SERVER_BACKUPS = ("/var/backups/bluemind",)
+"""Backups that a mail server lists in its database, and restores from. They must follow it."""
+
 _is_ignored = matcher(SYSTEM_DIRECTORIES + """
     /proc /sys /dev /run /tmp /boot /efi /etc /root /snap /cdrom /media/cdrom* /media/floppy*
     /bin /sbin /lib /lib32 /lib64 /libx32 /*.usr-is-merged /vmlinuz* /initrd.img* /.* /afs
@@ -100,6 +103,19 @@ class SitePaths:
         self.pinned: list[str] = []
         self._relocated = relocated(machine, database)
         self._search("/")
+        self._add_server_backups(machine)
+
+    def _add_server_backups(self, machine: Machine) -> None:
+        """Add SERVER_BACKUPS. One that has a disk of its own must not move onto the mail disk."""
+        disks = [mount.mount_point for mount in mounts.mounts(machine)
+                 if is_at_or_below(mount.mount_point, "/var/backups")]
+        for path in SERVER_BACKUPS:
+            if is_within(path, [*self._taken, *self._kept, *disks]):
+                continue
+            if os.path.islink(self._root + path):
+                self._add_file(path, os.lstat(self._root + path))
+            elif os.path.isdir(self._root + path):
+                self.directories.append(path)
 
     def _entries(self, directory: str) -> Iterable[tuple[str, os.stat_result]]:
         """Yield the path and stat result of each entry, except those that cannot be the site's."""

@@ -140,18 +140,34 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         machine, database, all_units, stays=stays, both=both, moves=[*moves, *databases],
         taken=[*taken, *(POSTFIX_DIRECTORIES if POSTFIX in chosen else ())],
         system_users=bool(server and server.accounts(machine, TIMEOUT).system)
-        or bool(title) and not server and not is_docker, with_docker=is_docker)
+        or bool(title) and not server and not is_docker, with_docker=is_docker,
+        of_server=server.prepares if server else ())
     names = {*site.related, *_unit_files(machine, chosen)}
+    claimed = _claim(machine, chosen, names, site)
+    # A product's other units need a guard too, even if they are not running.
+    unclaimed = names - claimed.keys() - {unit.name for unit in site.staying}
+    site.related = sorted({*site.related,
+                           *(name for name in unclaimed if name.endswith(".service"))})
     return SiteSurvey(
         site, [server.agent.name if server else "",
-               *(used.agent.name for used in chosen if used is not server)], title,
-        {name: used.resource for name in sorted(names) for used in chosen
-         if used.runs_unit(name) and name.endswith((".service", ".socket"))},
+               *(used.agent.name for used in chosen if used is not server)], title, claimed,
         needs_database=MARIADB in chosen and _needs_database(machine, server, strict),
         address=server.address(machine) if server else "", databases=databases,
         mount_options=source_mounts.options(machine, site.directories, site.kept),
         # The tasks of a running pair must work with any mounts. Adding a directory checks them.
         aliases={} if taken else source_mounts.aliases(machine, site.directories, site.kept))
+
+
+def _claim(machine: Machine, products: Sequence[Product], names: Collection[str], site: Inventory
+           ) -> dict[str, str]:
+    """Return the resource of each of these units that a product's agent runs."""
+    daemons = {unit.name for unit in site.units if unit.daemon}
+    claimed: dict[str, str] = {}
+    for used in products:
+        own = {name for name in names
+               if used.runs_unit(name) and name.endswith((".service", ".socket"))}
+        claimed.update(dict.fromkeys(own - used.leaves_out(machine, own & daemons), used.resource))
+    return dict(sorted(claimed.items()))
 
 
 def _is_docker_site(machine: Machine, all_units: Sequence[InventoryUnit], *, is_pair: bool) -> bool:

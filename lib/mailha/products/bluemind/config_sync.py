@@ -18,7 +18,7 @@ PROFILE = ConfigurationProfile(
     directories=("/etc", "/var/lib/bm-ca"),
     files=("/usr/share/bm-elasticsearch/config/elasticsearch.yml",),
     never=(
-        ("/etc/bm/*.disabled", "it decides which services start on this node"),
+        ("/etc/bm/bm-core.disabled", "BlueMind writes it when it demotes this node"),
         ("/etc/bm/continuous.clone", _STATE),
         ("/etc/bm/continuous.fork", _STATE),
         ("/etc/bm/clone.state.json", _STATE),
@@ -27,7 +27,6 @@ PROFILE = ConfigurationProfile(
         ("/etc/bm/skip.restart", "it marks an upgrade on this node"),
         ("/etc/bm/usage-*.json", _STATE),
         ("/etc/bm/bm.ini.*", "it is specific to one IP address"),
-        ("/etc/init.d/bm-iptables", "BlueMind generates it with the addresses of this node"),
     ),
     packages=("bm-*", "postfix*", "postgresql-[0-9]*", "nginx*", "cyrus-*"),
     tables=(postfix.TABLES,),

@@ -9,12 +9,13 @@ from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
+from mailha.node.systemd import Unit
 from mailha.products.bluemind import group as bluemind_group
 from mailha.products.bluemind import monitor, profile, state, units
 from mailha.products.bluemind.validation import BlueMindValidation
 from mailha.products.cyrus import damaged_mailboxes
 from mailha.products.postfix import busy
-from mailha.services import managers, synchronous, updating
+from mailha.services import contents, guards, managers, synchronous, updating
 from mailha.services.banners import BadBanner
 from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
@@ -25,10 +26,10 @@ from mailha.services.service import Group, Service
 # Patterns for the services' packages, for both dpkg and rpm.
 _PACKAGES = ("bm-*", "postgresql*", "postfix*", "nginx*")
 _WANTS_DIRECTORY = f"/etc/systemd/system/{profile.TARGET}.wants"
-# Members of bluemind.target that run on every node and access no data.
-_PER_NODE_UNITS = ("bm-pimp.service", "bm-iptables.service")
-# Timeout for bm-pimp, in seconds. It reads the node's memory size and writes a few files.
-_PIMP_TIMEOUT = 60.0
+# Members of bluemind.target that leave no process.
+_ONESHOT_UNITS = (profile.PIMP, profile.FIREWALL, "bm-postgresql-postupgrade.service")
+# Timeout for bm-pimp and for bm-iptables, in seconds.
+_ONESHOT_TIMEOUT = 60.0
 _PAUSE = 0.1
 # The number of directory levels above a message file in BlueMind 5: by_hash/1/2/FILE.
 _MESSAGE_DIRECTORY_LEVELS = 3
@@ -80,10 +81,11 @@ class BlueMind(MailServer):
     # Start
 
     def prepare_start(self, group: Group) -> None:
-        """Prepare the message directories and the JVM memory sizes if bm-core is in the group."""
+        """Load the firewall. For bm-core, prepare the message directories and the memory sizes."""
+        self._run_once(profile.FIREWALL, "close BlueMind's internal ports", only_if_used=True)
         if any(service.name == profile.CORE for service in group.services):
             self._make_messages_synchronous()
-            self._divide_memory()
+            self._run_once(profile.PIMP, "set the memory sizes of the JVMs")
 
     def _make_messages_synchronous(self) -> None:
         """Keep a power cut from emptying recent messages. A failure is only logged."""
@@ -94,26 +96,38 @@ class BlueMind(MailServer):
             except errors.MailhaError as error:
                 self.call.log.warning(str(error))
 
-    def _divide_memory(self) -> None:
-        """Run bm-pimp, which divides the memory of this node among the JVMs.
+    def _run_once(self, name: str, purpose: str, *, only_if_used: bool = False) -> None:
+        """Run a unit without a process, unless it is active, and wait for it.
 
-        Normally bluemind.target starts bm-pimp, but the agent does not use that target. A failure
-        is only logged, because the JVMs have default sizes.
+        Normally bluemind.target starts the unit, but the agent does not use that target. A failure
+        is only logged, because mail works without the unit.
         """
         systemd, clock = self.machine.systemd, self.machine.clock
         timeout = disk_timeout(self.call)
         try:
-            pimp = systemd.units([profile.PIMP], timeout=timeout)[profile.PIMP]
-            if pimp.load != "loaded" or pimp.active == "active":
+            unit = systemd.units([name], timeout=timeout)[name]
+            if unit.load != "loaded" or unit.active == "active":
                 return
-            systemd.reset_failed(profile.PIMP, timeout=timeout)
-            job = systemd.start(profile.PIMP, timeout=timeout)
-            end = clock.monotonic() + min(_PIMP_TIMEOUT, self.call.time_left() / 4)
+            if only_if_used and not self._is_used(unit):
+                return
+            systemd.reset_failed(name, timeout=timeout)
+            job = systemd.start(name, timeout=timeout)
+            end = clock.monotonic() + min(_ONESHOT_TIMEOUT, self.call.time_left() / 4)
             while systemd.job_state(job, timeout=timeout) and clock.monotonic() < end:
                 clock.sleep(_PAUSE)
+            if systemd.units([name], timeout=timeout)[name].active == "failed":
+                raise errors.Failed(f"it has failed; see 'journalctl -u {name}'")
         except errors.MailhaError as error:
-            self.call.log.warning(f"{profile.PIMP} did not set the memory sizes of the JVMs: "
-                                  f"{error.reason}")
+            self.call.log.warning(f"{name} did not {purpose}: {error.reason}")
+
+    def _is_used(self, unit: Unit) -> bool:
+        """Return False if the administrator has switched a unit off.
+
+        In a pair the site list decides, because the packages have enabled each unit on the standby.
+        """
+        if self.machine.files.exists(contents.FILE):
+            return any(listed.name == unit.name for listed in contents.read(self.machine).units)
+        return unit.enabled == "enabled"
 
     def check_ready(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed if the service is not ready yet.
@@ -196,9 +210,9 @@ class BlueMind(MailServer):
         if all(service.name != profile.CORE for service in group.services):
             return
         known_units = {name for service in profile.SERVICES.values()
-                       for name in units.candidates(self.machine, service)} | set(_PER_NODE_UNITS)
+                       for name in units.candidates(self.machine, service)} | set(_ONESHOT_UNITS)
         unknown = [name for name in self.machine.files.names(_WANTS_DIRECTORY)
-                   if name not in known_units]
+                   if name not in known_units and not guards.owner(self.machine, name)]
         if unknown:
             self.call.log.warning(
                 f"{profile.TARGET} wants {', '.join(unknown)}, which this resource does not know "

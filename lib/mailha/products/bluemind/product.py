@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
+import re
 from typing import Collection, Iterable, Sequence
 
 from mailha.cluster.cib import Cib
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
-from mailha.products.bluemind import configuration, profile, units
+from mailha.products.bluemind import configuration, group, profile, units
 from mailha.products.bluemind.agent import AGENT
 from mailha.products.cyrus import index_repair
 from mailha.products.cyrus.product import storage
@@ -19,6 +20,9 @@ BM_INI = f"{profile.CONFIGURATION_DIRECTORY}/{configuration.NAME}"
 
 PACKAGE_QUERY_TIMEOUT = 30.0
 """Timeout for querying the package database, in seconds."""
+
+_INSTANCE = re.compile(r"(postfix@-?|postgresql@.*|postgresql-\d+|bm-cyrus-syncclient@)\.service")
+"""Matches the templates and the instances in which the agent may find one of its services."""
 
 
 class BluemindProduct(Product):
@@ -32,6 +36,18 @@ class BluemindProduct(Product):
                    resource: ManagedResource) -> dict[str, Unit]:
         """Return the units, whose names depend on the release."""
         return units.find(machine, {name: self.services[name] for name in names}, timeout)
+
+    def runs_unit(self, unit: str) -> bool:
+        """Return True if the agent may run the unit. Other BlueMind units are ordinary services."""
+        return unit in (*self.service_units, profile.PIMP) or bool(_INSTANCE.fullmatch(unit))
+
+    def leaves_out(self, machine: Machine, daemons: Collection[str]) -> set[str]:
+        """Return daemons such as a second PostgreSQL cluster, or a service of an older release."""
+        if not daemons:
+            return set()
+        release = profile.of_release(self.installed_version(machine, PACKAGE_QUERY_TIMEOUT).release)
+        chosen = units.find(machine, group.services(release), PACKAGE_QUERY_TIMEOUT)
+        return set(daemons) - {unit.name for unit in chosen.values() if unit.load != "not-found"}
 
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
                   ) -> dict[str, MailboxState]:
@@ -73,4 +89,5 @@ PRODUCT = BluemindProduct(
     directories=(profile.DOCUMENTS, profile.CYRUS_SPOOL, profile.POSTGRESQL_DATA),
     resource="bluemind_services", version_service=profile.CORE, contains=("Cyrus", "Postfix"),
     other_units=("postfix*.service", "nginx.service", "postgresql*.service"),
+    prepares=(profile.FIREWALL, profile.PIMP),
     new_user="in the administration console, https://{address}/adminconsole/, as before.")

@@ -7,8 +7,8 @@ members are dead, and 'systemctl stop bluemind.target' returns before any member
 has no Cyrus, because bm-core serves IMAP, POP and LMTP itself.
 
 A resource runs the services whose units exist, except those that the administrator has disabled.
-bm-pimp (which sets the JVM memory sizes and exits), bm-iptables, memcached and telegraf run on
-every node and do not belong to the resource.
+bm-pimp (which sets the JVM memory sizes) and bm-iptables have no process, and run before them.
+All other units, such as memcached and influxdb, are ordinary services of the site.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ SOFTWARE = "bluemind"
 PACKAGE = "bm-core"
 TARGET = "bluemind.target"
 PIMP = "bm-pimp.service"
+FIREWALL = "bm-iptables.service"
 CORE = "core"
 STATE_PORT = 8090
 MIN_UPTIME = 2.0

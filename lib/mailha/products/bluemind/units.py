@@ -4,7 +4,7 @@
 Debian's postgresql.service and postfix.service only run /bin/true, and stay "active (exited)"
 whatever happens to the daemons. The daemons run in postgresql@VERSION-main.service and, up to
 Debian 12, in postfix@-.service. A resource that monitored the wrapper units would never notice a
-failure.
+failure. bm-postgresql.service is not public: it may run the server, or be one more wrapper.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def find(machine: Machine, services: Mapping[str, Service], timeout: float
     names = {name: candidates(machine, service) for name, service in services.items()}
     units = machine.systemd.units(list(dict.fromkeys(
         unit_name for candidate in names.values() for unit_name in candidate)), timeout=timeout)
-    chosen = {name: _choose(unit_names, units) for name, unit_names in names.items()}
+    chosen = {name: _choose(machine, unit_names, units) for name, unit_names in names.items()}
     for name, service in services.items():
         if service.wanted and not _is_wanted(machine, service.unit):
             chosen[name] = Unit(service.unit, "not-found", "inactive", "dead")
@@ -57,7 +57,16 @@ def candidates(machine: Machine, service: Service) -> list[str]:
             names += [f"postgresql@{version}-{cluster}.service"
                       for version, cluster in _clusters(machine)]
         names += [*_INSTANCES.get(unit, ()), unit]
+        if unit == "postgresql.service":
+            names += _versioned_units(machine)
     return names
+
+
+def _versioned_units(machine: Machine) -> list[str]:
+    """Return the units of PostgreSQL's own RPMs, the newest first."""
+    versions = [name.removeprefix("pgsql-") for name in machine.files.names("/usr")]
+    return [f"postgresql-{version}.service"
+            for version in sorted(filter(str.isdecimal, versions), key=int, reverse=True)]
 
 
 def _is_wanted(machine: Machine, unit: str) -> bool:
@@ -94,17 +103,29 @@ def _port(machine: Machine, version: str, cluster: str) -> int:
     return port
 
 
-def _choose(names: list[str], units: dict[str, Unit]) -> Unit:
+def _is_wrapper(machine: Machine, unit: Unit) -> bool:
+    """Return True if a unit holds no server, but only starts or groups other units."""
+    if unit.kind != "oneshot" or unit.is_wrapper:
+        return unit.is_wrapper
+    # A oneshot unit can also leave the server behind in its own control group.
+    starts_server = any("pg_ctl" in " ".join(command) for command in unit.commands)
+    return not starts_server and not (unit.active == "active" and unit.control_group
+                                      and machine.cgroups.populated(unit.control_group))
+
+
+def _choose(machine: Machine, names: list[str], units: dict[str, Unit]) -> Unit:
     """Return the first existing unit of a service that is not just a wrapper for other units."""
     present = [units[name] for name in names if units[name].load != "not-found"]
     for unit in present:
+        if _is_wrapper(machine, unit):
+            continue
         if "@" not in unit.name:
             return unit
         # systemd reports an instance of a template as loaded under any name. So choose the instance
         # only if the unit without "@" is missing or is a wrapper that runs nothing.
         plain = next((candidate for candidate in present if candidate.name
                       == unit.name.partition("@")[0] + ".service"), None)
-        if plain is None or plain.is_wrapper:
+        if plain is None or _is_wrapper(machine, plain):
             return unit
     return present[0] if present else units[names[-1] if "@" in names[0] else names[0]]
 

@@ -13,6 +13,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import CommandFailed, Node
 from mailha.pair.software import install_hint
+from mailha.products.bluemind.firewall import internal_ports
 from mailha.services import contents, records
 from mailha.site import closed_ports, observation
 from mailha.site.docker import engine
@@ -33,6 +34,7 @@ def _closed_today(machine: Machine, ip: str, ports: Sequence[int]) -> dict[str, 
     rules = firewall.read(machine)
     if not rules:
         return {}
+    ports = sorted(set(ports) - internal_ports(rules))
     admitted: dict[int, set[str]] = {port: set() for port in ports}
     for address in routes.addresses_of(machine, routes.interface_for(machine, ip)):
         version = ipaddress.ip_address(address).version
