@@ -4,9 +4,14 @@
 from __future__ import annotations
 
 import pytest
+from fake_pair import serving_pair
 from test_task_setup_move import run_move, single_server
+from test_task_setup_running import set_up
 
+from mailha.check.site import SiteFacts
+from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES, SiteUnit
+from mailha.site import unstarted
 from mailha.tasks.setup import move
 
 UNIT = "rules.service"
@@ -75,3 +80,31 @@ def test_service_of_the_machine_that_stops_with_the_site_is_started_again(monkey
     assert run_move(pair) == ""
     assert pair.alice.is_active("exporter.service")
     assert "exporter.service belongs to the machine" in pair.alice.read(move.LOG)
+
+
+@pytest.mark.extended
+def test_firewall_that_release_1_1_has_switched_off_is_found_and_repaired():
+    name = "bm-iptables.service"
+
+    def damaged():
+        pair = serving_pair(recipient="")
+        listed = pair.site.contents
+        listed = listed._replace(
+            units=[*listed.units, SiteUnit(name, "", oneshot=True)],
+            guarded={**listed.guarded, name: "bluemind_services"},
+        )
+        for machine in (pair.alice, pair.bob):
+            machine.add_unit(name)
+            machine.write(contents.FILE, listed.to_json())
+        pair.alice.write(records.path_of(listed.resource(SERVICES)), "")
+        assert unstarted.find(pair.alice, listed) == [name]
+        pair.alice.facts["site"] = SiteFacts(unmet={"site-stopped": [name]})
+        return pair
+
+    for pair in set_up(damaged, ""):
+        listed = contents.read(pair.bob)
+        assert name in [unit.name for unit in listed.of_part(SERVICES)]
+        assert guards.owner(pair.bob, name) == listed.resource(SERVICES)
+        assert unstarted.find(pair.alice, listed) == []
+        pair.alice.systemd.stop(name)
+        assert unstarted.find(pair.alice, listed) == [name]

@@ -18,7 +18,7 @@ from mailha.pair.node import local
 from mailha.products import programs
 from mailha.products.programs import Loss
 from mailha.services.contents import Contents
-from mailha.site import settings
+from mailha.site import settings, unstarted
 
 
 class Requirement(NamedTuple):
@@ -57,6 +57,13 @@ def _relay_faults(machine: Machine, site: Contents) -> list[str]:
 
 
 TABLE = (
+    Requirement(
+        catalog.SITE_STOPPED,
+        WARNING,
+        unstarted.find,
+        "the cluster does not run {names} on {node}",
+        "A part of the site is off. Without bm-iptables, BlueMind's database is open to strangers.",
+    ),
     Requirement(
         catalog.CLUSTER_DISABLED,
         WARNING,

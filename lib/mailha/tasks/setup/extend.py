@@ -15,7 +15,7 @@ from typing import Sequence
 from mailha.products import programs
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
-from mailha.site import render, survey
+from mailha.site import render, survey, unstarted
 from mailha.site.patch import Patch
 from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.steps import cluster, config_sync, corosync, local_mail, units
@@ -23,7 +23,7 @@ from mailha.steps.standby import standby_steps
 from mailha.steps.step import Step
 from mailha.tasks import unfinished
 from mailha.tasks.extension import Extension
-from mailha.tasks.setup.steps import adoption, postfix, returning
+from mailha.tasks.setup.steps import adoption, continuity, postfix, returning
 from mailha.tasks.setup.steps.adoption import Adoption
 from mailha.tasks.setup.steps.retiring import DisableUnits
 
@@ -81,6 +81,9 @@ def _additions(extension: Extension, repairs: Sequence[Step]) -> list[Step]:
     if site.mta is None and POSTFIX.agent.name in site_survey.products:
         result.append(postfix.AddPostfix(pair))
     result += [*_disable_steps(extension), adoption.CompleteSiteList(extension)]
+    unwatched = unstarted.unwatched(extension.before)
+    if names := [name for name in unwatched if name in new_contents.guarded]:
+        result.append(continuity.StartUnits(active, names))
     if is_database_new:
         result += [
             cluster.ApplyPatch(active, "add the MariaDB resource", database_patch),

@@ -19,6 +19,7 @@ from mailha.tasks.setup.steps.program_settings import RestoreSettings
 EXTENDS = (
     catalog.SITE_DIFFERS,
     catalog.SITE_SERVICE,
+    catalog.SITE_STOPPED,
     catalog.SITE_DATA,
     catalog.SITE_FILE,
     catalog.SITE_SYSTEM_DATA,

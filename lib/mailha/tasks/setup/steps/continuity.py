@@ -149,3 +149,24 @@ def _missing(node: Node, listed: Contents, ran: Collection[str]) -> dict[str, st
             if sockets.intersection(unit.listens):
                 missing.pop(unit.name, None)
     return missing
+
+
+class StartUnits(Step):
+    """Start units of the site on the active node of a running pair."""
+
+    def __init__(self, node: Node, names: Sequence[str]) -> None:
+        super().__init__(node)
+        self._names = names
+        self.title = f"start {errors.join_names(names)}"
+
+    def done(self) -> bool:
+        """Return True if each unit is active."""
+        return not _stopped(self.node, self._names)
+
+    def apply(self) -> str:
+        """Start the units, and return a warning for each one that fails."""
+        return "\n".join(
+            f"warning: {name} failed to start; see 'journalctl -u {shlex.quote(name)}'"
+            for name in self._names
+            if units.start(self.node, [name])
+        )

@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The units of a running pair that should run, and that no monitor would start or report.
+
+Release 1.1 gave all units named bm-* to BlueMind's resource, whose agent runs only some of them.
+"""
+
+from __future__ import annotations
+
+from mailha.node.machine import Machine
+from mailha.products.catalog import PRODUCTS
+from mailha.services import records
+from mailha.services.contents import SERVICES, Contents
+
+
+def _wrongly_claimed(site: Contents) -> list[str]:
+    """Return the units that are guarded for a product whose agent does not run them."""
+    products = {product.resource: product for product in PRODUCTS}
+    return [
+        name
+        for name, resource in site.guarded.items()
+        if resource in products and not products[resource].runs_unit(name)
+    ]
+
+
+def with_correct_owners(site: Contents) -> Contents:
+    """Return the site list in which each wrongly claimed unit is an ordinary service."""
+    names = _wrongly_claimed(site)
+    return site._replace(
+        units=[unit._replace(part=SERVICES) if unit.name in names else unit for unit in site.units],
+        guarded={**site.guarded, **dict.fromkeys(names, site.resource(SERVICES))},
+    )
+
+
+def unwatched(site: Contents) -> list[str]:
+    """Return the listed units that are wrongly claimed, or are a product's firewall or the like."""
+    names = set(_wrongly_claimed(site))
+    for product in PRODUCTS:
+        names.update(name for name in product.prepares if not product.runs_unit(name))
+    return [unit.name for unit in site.units if unit.name in names]
+
+
+def find(machine: Machine, site: Contents) -> list[str]:
+    """On the active node, return the units that are wrongly claimed or have not been started."""
+    names = unwatched(site)
+    if not names or not records.is_active(machine, site.resource(SERVICES)):
+        return []
+    claimed, result = _wrongly_claimed(site), []
+    for name, unit in machine.systemd.units(names).items():
+        is_stopped = unit.active in ("inactive", "failed") and not unit.job
+        if unit.load == "loaded" and (is_stopped or name in claimed):
+            result.append(name)
+    return result
