@@ -55,6 +55,8 @@ def files(release: Release, address: str) -> Dict[str, Place]:
     }
     if not release.version.startswith("3."):
         places["etc/bm/server.uid"] = Place("6c1f2b70-lab")
+    if release.helpers:
+        places["etc/init.d/bm-iptables"] = Place(_firewall(address), 0o755)
     if release.has_cyrus:
         places.update({
             "etc/imapd.conf": Place(_IMAPD), "etc/cyrus.conf": Place(_CYRUS),
@@ -67,6 +69,27 @@ def files(release: Release, address: str) -> Dict[str, Place]:
 def _ini(address: str) -> str:
     return (f"[global]\nhost = {address}\nhz-member-address = {address}\n"
             "external-url = mail.example.com\ndbtype = PGSQL\ndb = bj\nuser = bj\npassword = bj\n")
+
+
+def _firewall(address: str) -> str:
+    """Return the script that bm-core writes. As the real one does, it hides each failure."""
+    return f"""\
+#!/bin/sh
+# Written by mailha's lab in place of BlueMind.
+rule() {{ iptables --wait "$@" 2>/dev/null; }}
+rule -D INPUT -j bmhosts
+for chain in bmhosts bmports; do rule -F $chain; rule -X $chain; done
+[ "$1" != stop ] || exit 0
+rule -N bmhosts; rule -N bmports
+for port in 24 1110 1143 2000 2400 2500:2502 5432 5701:5715 8080:8099 9200 9300 11211; do
+    rule -A bmports -p tcp --dport $port -j DROP
+done
+rule -A bmhosts -i lo -j ACCEPT
+rule -A bmhosts -s {address} -j ACCEPT
+rule -A bmhosts -p tcp --syn -j bmports
+rule -I INPUT -j bmhosts
+exit 0
+"""
 
 
 def _main_cf(release: Release) -> str:

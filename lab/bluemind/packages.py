@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Dict, Iterable, List
 
 from bluemind import units
-from bluemind.releases import SYSV, TARGET, Release
+from bluemind.releases import COMPANIONS, SYSV, TARGET, Release
 
 CACHE = "var/cache/bluemind"
 """The directory of the packages on a node, with a subdirectory for each version."""
@@ -22,6 +22,18 @@ RPM_SCRIPTLETS = "usr/share/bluemind-standin/rpm-scriptlets"
 
 UPDATED = ("bm-conf", "bm-core", "bm-node", "bm-ysnp", "bm-lmtpd", "bm-webserver")
 """The packages that have newer versions, if the release includes them."""
+
+_OF_BLUEMIND = ("bm-conf", "bm-core", "bm-eas", "bm-milter", "bm-node", "bm-pimp", "bm-tika",
+                "bm-webserver", "bm-xivobridge", "bm-ysnp")
+"""The packages that are built from the source package "bluemind"."""
+
+_DIRECTORIES = {
+    "bm-conf": ("etc/bm/local", "etc/bm/default", "etc/bm-tick", "etc/bm-webmail", "var/lib/bm-ca",
+                "var/lib/bm-cli", "var/lib/bm-metrics-agent", "var/log/bm", "var/log/bm-webmail",
+                "var/www/letsencrypt"),
+    "bm-core": ("var/cache/bm-core",), "bm-tika": ("var/spool/bm-tika",),
+    "bm-influxdb": ("var/lib/influxdb",)}
+"""The directories of packages, apart from those that each of BlueMind's Java services has."""
 
 _START = """\
 #!/bin/sh
@@ -85,7 +97,8 @@ esac
 
 def names(release: Release) -> List[str]:
     """Return the names of the packages of a release."""
-    return ["bm-conf", *release.own_units]
+    others = ["bm-postgresql", *COMPANIONS] if release.helpers else []
+    return list(dict.fromkeys(["bm-conf", *release.own_units, *others]))
 
 
 def write_trees(place: Path, release: Release, version: str, only: Iterable[str],
@@ -104,15 +117,18 @@ def write_trees(place: Path, release: Release, version: str, only: Iterable[str]
         control.chmod(0o755)
         (control / "control").write_text(
             f"Package: {name}\nVersion: {version}-1\nArchitecture: all\nPriority: optional\n"
+            f"Source: {'bluemind' if name in _OF_BLUEMIND else name}\n"
             "Maintainer: the laboratory of mailha <root@localhost>\n"
             f"Description: {name} of the laboratory, which is not BlueMind's\n")
         script = control / "postinst"
         script.write_text(_CONF.format(units=" ".join(release.own_units)) if name == "bm-conf"
-                          else _START.format(name=name))
+                          else _START.format(name=COMPANIONS.get(name, name)))
         script.chmod(0o755)
         triggers = {"bm-conf": "interest bluemindtarget\n", "bm-node": "activate bluemindtarget\n"}
         if name in triggers and release.manner == TARGET:
             (control / "triggers").write_text(triggers[name])
+        for path in _directories(name):
+            (tree / path).mkdir(parents=True)
         for path, text in _content(release, version, name, postgresql).items():
             (tree / path).parent.mkdir(parents=True, exist_ok=True)
             (tree / path).write_text(text)
@@ -124,11 +140,26 @@ def scriptlets(release: Release) -> str:
     return _SCRIPTLETS.format(units=" ".join(release.own_units))
 
 
+def _directories(name: str) -> List[str]:
+    """Return the empty directories of a package."""
+    paths = list(_DIRECTORIES.get(name, ()))
+    if name in _OF_BLUEMIND and name not in ("bm-conf", "bm-pimp"):
+        paths += [f"{parent}/{name}" for parent in ("etc", "var/lib", "var/log")]
+    return paths
+
+
 def _content(release: Release, version: str, name: str, postgresql: str) -> Dict[str, str]:
     """Return the files of a package."""
     directory = "usr/lib/systemd/system"
     files: Dict[str, str] = {}
+    for helper in release.helpers:
+        if name == ("bm-conf" if helper == "bm-iptables" else "bm-postgresql"):
+            files[f"{directory}/{helper}.service"] = units.helper(release, helper)
+    if name == "bm-cyrus-imapd" and release.manner == TARGET:
+        files[f"{directory}/bm-cyrus-syncclient@.service"] = units.companion(
+            release, "bm-cyrus-syncclient")
     if name == "bm-conf":
+        files["etc/cron.d/bm-webmail"] = "0 */6 * * * root true\n"
         if release.manner == TARGET:
             files[f"{directory}/bluemind.target"] = units.BLUEMIND_TARGET
         files["usr/bin/bmctl"] = _BMCTL.format(
@@ -142,7 +173,10 @@ def _content(release: Release, version: str, name: str, postgresql: str) -> Dict
     if name in real:
         files[f"{directory}/{name}.service"] = real[name](release)
     elif name == "bm-postgresql":
-        files[f"{directory}/{name}.service"] = units.postgresql(release, postgresql)
+        files.setdefault(f"{directory}/{name}.service", units.postgresql(release, postgresql))
+    elif name in COMPANIONS:
+        unit = COMPANIONS[name]
+        files[f"{directory}/{unit}.service"] = units.companion(release, unit)
     elif release.manner == SYSV and not services[name].oneshot:
         files[f"etc/init.d/{name}"] = units.init_script(services[name])
     else:

@@ -76,7 +76,7 @@ find /var/lib/postgresql -mindepth 1 -delete
 
 # BlueMind's units are enabled in its target, as after the installation. The target and the other
 # services are disabled, as an administrator does for the cluster.
-_ENABLE = "systemctl --quiet enable {units}\n"
+_ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl --quiet enable {units}\n"
 
 _FILL = r"""
 set -eu
@@ -148,11 +148,10 @@ class Provision:
         postgresql = next(path.name for layer in layers
                           for path in (layer / "usr/lib/postgresql").glob("*"))
         self._write_files(disk, layers, postgresql)
-        enabled = [*release.names, *(["bm-cyrus-imapd"] if release.has_cyrus else []),
-                   *(["bm-postgresql"] if release.restarts else [])]
+        enabled = [name for name in (*release.own_units, *release.helpers) if name != "bm-nginx"]
         script = _MAKE.format(
             version=release.version, postgresql=postgresql, databases=DATABASES,
-            start="manual" if release.restarts else "auto",
+            start="auto" if release.database == "postgresql" else "manual",
             enable="" if release.manner == SYSV else _ENABLE.format(units=" ".join(enabled)))
         with BareSandbox(image, layers=layers, disk=disk) as sandbox:
             result = sandbox.run(["/bin/sh", "-s"], input=script, timeout=LIMIT)

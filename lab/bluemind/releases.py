@@ -51,7 +51,16 @@ _ALL = {service.name: service for service in (
             account=("cyrus", "mail")),
     Service("bm-php-fpm", "php-fpm: master process"),
     Service("bm-keycloak", "org.keycloak.quarkus"),
+    Service("bm-xivobridge", "net.bluemind.xivo", ("bm-core",)),
+    Service("bm-keydb", "keydb-server"),
+    Service("bm-kafka-zookeeper", "org.apache.zookeeper"),
+    Service("bm-kafka-broker", "kafka.Kafka", ("bm-kafka-zookeeper",)),
 )}
+
+COMPANIONS = {"bm-telegraf": "telegraf", "bm-influxdb": "influxdb", "bm-kapacitor": "kapacitor",
+              "bm-chronograf": "chronograf", "memcached": "memcached",
+              "bm-forest-node": "bm-forest-node"}
+"""The packages whose services BlueMind installs and the agent does not run, with their units."""
 
 
 @dataclass(frozen=True)
@@ -60,12 +69,15 @@ class Release:
 
     manner: how its services are started, one of SYSV, UNITS and TARGET.
     names: its Java services.
+    database: the unit that runs PostgreSQL. BlueMind's bm-postgresql.service is not public, so some
+        releases have it run the server, and in the others it only wraps Debian's unit.
     """
 
     version: str
     manner: str
     names: Tuple[str, ...]
     has_cyrus: bool = True
+    database: str = "postgresql"
 
     @property
     def services(self) -> List[Service]:
@@ -84,15 +96,17 @@ class Release:
         return 300 if (major, minor) >= (4, 8) else 90
 
     @property
-    def database(self) -> str:
-        """The unit of PostgreSQL: Debian's own, and in 5.x BlueMind's."""
-        return "bm-postgresql" if self.restarts else "postgresql"
+    def helpers(self) -> List[str]:
+        """The members of its target that have no process, apart from bm-pimp."""
+        wrapper = ["bm-postgresql"] if self.database == "postgresql" else []
+        return ["bm-iptables", "bm-postgresql-postupgrade", *wrapper] \
+            if self.manner == TARGET else []
 
     @property
     def own_units(self) -> List[str]:
         """The units that its packages install, including those of the real services."""
         real = ["bm-nginx", *(["bm-cyrus-imapd"] if self.has_cyrus else []),
-                *(["bm-postgresql"] if self.restarts else [])]
+                *(["bm-postgresql"] if self.database == "bm-postgresql" else [])]
         return [*self.names, *real]
 
     def successors(self) -> List[str]:
@@ -104,6 +118,8 @@ class Release:
 _COMMON_4 = ("bm-pimp", "bm-node", "bm-elasticsearch", "bm-core", "bm-ysnp", "bm-milter",
              "bm-lmtpd", "bm-hps", "bm-eas", "bm-mapi", "bm-tika", "bm-webserver", "bm-xmpp",
              "bm-php-fpm")
+_COMMON_5 = ("bm-pimp", "bm-node", "bm-elasticsearch", "bm-core", "bm-ysnp", "bm-milter", "bm-eas",
+             "bm-mapi", "bm-tika", "bm-webserver", "bm-keycloak", "bm-php-fpm")
 
 RELEASES: Dict[str, Release] = {release.version: release for release in (
     Release("3.5.19", SYSV, ("bm-node", "bm-elasticsearch", "bm-locator", "bm-mq", "bm-core",
@@ -111,9 +127,9 @@ RELEASES: Dict[str, Release] = {release.version: release for release in (
                              "bm-webserver", "bm-xmpp", "bm-ips", "bm-php-fpm")),
     Release("4.1.6", UNITS, (*_COMMON_4, "bm-locator")),
     Release("4.9.2", TARGET, (*_COMMON_4, "bm-sds-proxy")),
-    Release("5.1.0", TARGET, ("bm-pimp", "bm-node", "bm-elasticsearch", "bm-core", "bm-ysnp",
-                              "bm-milter", "bm-eas", "bm-mapi", "bm-tika", "bm-webserver",
-                              "bm-keycloak", "bm-php-fpm"), has_cyrus=False),
+    Release("5.0.7", TARGET, (*_COMMON_5, "bm-xivobridge", "bm-keydb", "bm-kafka-zookeeper",
+                              "bm-kafka-broker"), has_cyrus=False),
+    Release("5.1.0", TARGET, _COMMON_5, has_cyrus=False, database="bm-postgresql"),
 )}
 
 DEFAULT = "4.9.2"

@@ -4,9 +4,12 @@
 from __future__ import annotations
 
 from bluemind.releases import TARGET, Release, Service
+from bluemind.standin.roles import PLAIN
 
 JAVA = "/usr/lib/jvm/bm-jdk/bin/java"
 PROGRAM = "/usr/lib/bluemind-standin/run"
+FIREWALL = "/etc/init.d/bm-iptables"
+UPGRADE_MARKER = "/etc/bm/pg.need.postupgrade"
 
 RUN = '''\
 # SPDX-License-Identifier: GPL-2.0-or-later
@@ -38,7 +41,7 @@ def unit(release: Release, service: Service) -> str:
     """Return the unit of a Java service, of a release that has units."""
     target = release.manner == TARGET
     after = " ".join(f"{name}.service" for name in service.after
-                     if name in release.names or name == release.database)
+                     if name in (*release.names, "postgresql", release.database))
     seconds = {"bm-core": release.core_start_seconds}.get(service.name, 90)
     lines = ["[Unit]", f"Description={service.name} (stand-in of mailha's lab)",
              f"After=network-online.target {after}".rstrip(),
@@ -134,6 +137,26 @@ ExecStart=/usr/lib/postgresql/{version}/bin/postgres -D /var/lib/postgresql/{ver
 KillMode=mixed
 KillSignal=SIGINT
 TimeoutSec=300""")
+
+
+def helper(release: Release, name: str) -> str:
+    """Return one of Release.helpers. Only the shape of bm-iptables is known."""
+    settings = {
+        "bm-iptables": f"ExecStart={FIREWALL} start\nExecStop={FIREWALL} stop\n[Unit]\n"
+                       "After=firewalld.service bluemind.target\nPartOf=firewalld.service",
+        "bm-postgresql": "ExecStart=/bin/systemctl start postgresql\n"
+                         "ExecStop=/bin/systemctl stop --no-block postgresql",
+        "bm-postgresql-postupgrade": f"ExecStart=/bin/rm {UPGRADE_MARKER}\n[Unit]\n"
+                                     f"ConditionPathExists={UPGRADE_MARKER}\n"
+                                     f"After={release.database}.service"}
+    return _real(release, name, f"Type=oneshot\nRemainAfterExit=yes\n{settings[name]}")
+
+
+def companion(release: Release, name: str) -> str:
+    """Return the unit of a service that only waits, on its port if it has one."""
+    start = command(Service(name, name)) if name in PLAIN else "/bin/sleep infinity"
+    return _real(release, name, f"ExecStart={start}\nSuccessExitStatus=143",
+                 in_target=name.startswith("bm-"))
 
 
 def _real(release: Release, name: str, service: str, *, in_target: bool = True) -> str:

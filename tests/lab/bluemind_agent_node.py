@@ -49,7 +49,8 @@ class BlueMindNode(agent_node.Node):
         version = self.sh("ls /etc/postgresql").strip()
         self.units = [f"{name}.service" for name in node.release.own_units if name != "bm-pimp"]
         self.units += ["postfix@-.service"]
-        self.units += [] if node.release.restarts else [f"postgresql@{version}-main.service"]
+        if node.release.database == "postgresql":
+            self.units += [f"postgresql@{version}-main.service"]
 
     def begin(self, action: str, **options: Any) -> Running:
         """Call the agent and return at once; see agent_node.Node.begin."""

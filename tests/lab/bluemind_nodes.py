@@ -17,7 +17,8 @@ from bluemind.releases import Release
 from mailserver.recipe import MAIL
 from twonode.lab import Lab
 
-RELEASES = {"three": "3.5.19", "four": "4.1.6", "target": "4.9.2", "five": "5.1.0"}
+RELEASES = {"three": "3.5.19", "four": "4.1.6", "target": "4.9.2", "five": "5.1.0",
+            "wrapped": "5.0.7"}
 """The BlueMind release of each node."""
 
 _MOUNT = f"""

@@ -66,7 +66,7 @@ def active_since(mail: BlueMindNode, unit: str) -> int:
     return int(mail.sh(f"systemctl show -P ActiveEnterTimestampMonotonic {unit}"))
 
 
-@pytest.mark.parametrize("mail", ["target", "five", "three", "four"], indirect=True)
+@pytest.mark.parametrize("mail", ["target", "five", "wrapped", "three", "four"], indirect=True)
 def test_start_order_monitor_stop_and_guards(mail: BlueMindNode) -> None:
     assert mail.probe().code == 7
     mail.started()
@@ -78,6 +78,9 @@ def test_start_order_monitor_stop_and_guards(mail: BlueMindNode) -> None:
     database = next(unit for unit in mail.units if "postgresql" in unit)
     order = [database, CORE, "bm-ysnp.service", CYRUS, "bm-lmtpd.service", "postfix@-.service"]
     order = [unit for unit in order if unit in mail.units]
+    if mail.release.helpers:
+        assert mail.state("bm-iptables") == "active"
+        order.insert(0, "bm-iptables.service")
     times = [active_since(mail, unit) for unit in order]
     assert times == sorted(times)
     mail.stopped()

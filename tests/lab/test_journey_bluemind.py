@@ -42,8 +42,11 @@ def test_setup_creates_a_working_pair(lab):
     result = answer(lab)
     assert result.returncode == 0 \
         and "BlueMind is running in the cluster, on alice" in result.stdout
+    assert "ran before setup" not in result.stdout and "closes port" not in result.stdout
+    bluemind_site.require_whole_site(lab, "alice")
     check_result = check(lab, "alice")
     assert check_result.returncode == 0, check_result.stdout
+    assert "[firewall-differs]" not in check_result.stdout
     assert "/opt/mailha" not in sh(lab, "alice", "findmnt --list")
 
 
@@ -53,6 +56,10 @@ def test_standby_knows_that_setup_has_fenced_both_nodes(lab):
 
 def test_drill_loses_no_message(lab, traffic):
     drill(lab, USERS[0].email, USERS[0].password)
+
+
+def test_firewall_backups_and_markers_have_followed_the_mail(lab):
+    bluemind_site.require_whole_site(lab, "bob")
 
 
 def test_switchover_returns_to_the_fenced_node_while_pacemaker_is_throttled(lab, traffic):

@@ -18,6 +18,8 @@ CERTIFICATE = "/etc/bm/bm.pem"
 PLAIN: Dict[str, Dict[int, Talk]] = {
     "bm-locator": {8084: http(always(404))},
     "bm-mq": {},
+    "influxdb": {8086: connect_only},
+    "memcached": {11211: connect_only},
     "bm-ips": {144: connect_only},
     "bm-tika": {8087: http(lambda method, path, body: (
         (200, "Test de TIKA") if method == "POST" else (404, "")))},
