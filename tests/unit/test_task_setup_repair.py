@@ -122,7 +122,7 @@ def test_address_that_was_changed_by_hand_is_work_for_setup():
 
 
 def test_each_requirement_has_a_repair():
-    assert {row.kind for row in requirements.TABLE} <= repair.REPAIRS.keys()
+    assert {row.kind for row in requirements.TABLE} <= {*repair.REPAIRS, *repair.EXTENDS}
 
 
 def test_repair_neither_renumbers_nor_shares_an_id():
