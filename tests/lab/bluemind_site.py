@@ -67,7 +67,7 @@ def is_open(lab, port):
 
 def require_whole_site(lab, node):
     """Assert that the active node has what the single server had."""
-    for unit in ("bm-iptables", "bm-milter", *COMPANIONS.values()):
+    for unit in ("bm-iptables", "bm-pimp", "bm-milter", *COMPANIONS.values()):
         sh(lab, node, f"systemctl is-active {unit}")
     assert sh(lab, node, f"cat {BACKUP}; ls /etc/bm/*.disabled").split() == [
         "old", "/etc/bm/bm-eas.disabled"]

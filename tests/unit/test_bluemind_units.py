@@ -59,3 +59,7 @@ def test_only_the_ports_of_blueminds_chain_are_internal():
     text = "-A bmports -p tcp -m tcp --dport 5702:5703 -j DROP\n"
     text += "-A INPUT -p tcp -m tcp --dport 110 -j DROP\n"
     assert firewall.internal_ports([Rules([], text)]) == {5702, 5703}
+
+
+def test_guard_of_the_resource_does_not_block_what_runs_before_its_start():
+    assert not any(map(PRODUCT.runs_unit, PRODUCT.prepares))

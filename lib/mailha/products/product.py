@@ -131,7 +131,10 @@ class Product:
     starts: Sequence[str] = ()
     """Units of other software that its agent starts when it needs them."""
     prepares: Sequence[str] = ()
-    """Units without a process that its agent runs before the services, such as a firewall."""
+    """Units without a process that its agent runs before the services, such as a firewall.
+
+    They are ordinary services of the site, because the product's own guard would still block them.
+    """
     any_uid: bool = False
     """True if its agent changes the owner of the data at start, so the nodes' uids may differ."""
     has_instances: bool = False

@@ -35,7 +35,7 @@ def unwatched(site: Contents) -> list[str]:
     """Return the listed units that are wrongly claimed, or are a product's firewall or the like."""
     names = set(_wrongly_claimed(site))
     for product in PRODUCTS:
-        names.update(name for name in product.prepares if not product.runs_unit(name))
+        names.update(product.prepares)
     return [unit.name for unit in site.units if unit.name in names]
 
 

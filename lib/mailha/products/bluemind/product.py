@@ -39,7 +39,7 @@ class BluemindProduct(Product):
 
     def runs_unit(self, unit: str) -> bool:
         """Return True if the agent may run the unit. Other BlueMind units are ordinary services."""
-        return unit in (*self.service_units, profile.PIMP) or bool(_INSTANCE.fullmatch(unit))
+        return unit in self.service_units or bool(_INSTANCE.fullmatch(unit))
 
     def leaves_out(self, machine: Machine, daemons: Collection[str]) -> set[str]:
         """Return daemons such as a second PostgreSQL cluster, or a service of an older release."""

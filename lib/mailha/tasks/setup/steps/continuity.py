@@ -157,7 +157,7 @@ class StartUnits(Step):
     def __init__(self, node: Node, names: Sequence[str]) -> None:
         super().__init__(node)
         self._names = names
-        self.title = f"start {errors.join_names(names)}"
+        self.title = f"start {errors.join_names(list(names))}"
 
     def done(self) -> bool:
         """Return True if each unit is active."""
