@@ -23,6 +23,8 @@ relayhost = [{foreign_server.ADDRESS}]
 """
 
 ACCOUNT = f"""
+# The mailboxes once outgrew /var.
+mkdir /data; mv /var/spool/cyrus /data; ln -s /data/cyrus /var/spool/cyrus
 # Only the group may open Cyrus's LMTP socket.
 adduser --quiet postfix mail
 echo "postmaster: {USER}" >/etc/aliases; newaliases

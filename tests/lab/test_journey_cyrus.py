@@ -244,7 +244,7 @@ def test_remedy_makes_cyrus_present_a_renewed_certificate(lab):
 def test_switchover_moves_cyrus_and_its_storage(lab, traffic):
     node = healthy(lab)
     switch_over(lab, traffic, node)
-    assert "block /var/spool/cyrus ext4" in succeed(lab, other(lab, node), "storage")
+    assert "block /data ext4" in succeed(lab, other(lab, node), "storage")
     assert task(lab, node, "storage").returncode == 1
 
 
@@ -278,7 +278,7 @@ def test_guards_keep_cyrus_from_starting_on_the_standby(lab):
 
 
 def test_backup_contains_the_mailboxes(lab):
-    assert re.search(r"var/spool/cyrus/.*/1\.$", back_up(lab, healthy(lab)), re.M)
+    assert re.search(r"data/cyrus/.*/1\.$", back_up(lab, healthy(lab)), re.M)
 
 
 def test_no_acknowledged_message_is_lost(traffic):
