@@ -158,3 +158,11 @@ def test_file_in_a_container_has_its_own_time_zone():
     machine.children.answer([*CONTAINER.prefix, "tail"], stdout=text)
     site = SITE._replace(container=CONTAINER, settings={"maillog_file": "/var/log/mail.log"})
     assert [line.time for line in maillog.read(machine, site, 0)] == [365 * 86400 - 60]
+
+
+def test_container_log_is_read_behind_the_damage_of_a_power_cut():
+    machine, command = FakeMachine(), ["docker", "logs", "--timestamps", "--since=0"]
+    machine.children.answer(command, code=1, stderr=b"Error grabbing logs: invalid character")
+    line = b"1970-01-01T00:00:09.000000000Z mail postfix/smtp[5]: x"
+    machine.children.answer([*command, "--tail=50"], stdout=line)
+    assert maillog.read(machine, SITE._replace(container=CONTAINER), 0)

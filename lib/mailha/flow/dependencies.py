@@ -71,8 +71,8 @@ def _test_service(instance: PostfixInstance, dependency: Dependency) -> Outcome:
         problem += ", so mail bypasses it"
     return Outcome(kind, address, WARNING if dependency.is_optional else CRITICAL,
                    f"{name} {problem}",
-                   "start the service; 'systemctl --failed' and 'journalctl -e' show which unit is "
-                   "down, and why")
+                   "restart the service; 'systemctl --failed' and 'journalctl -e' show which unit "
+                   "is down, and why")
 
 
 def _closes(connection: socket.socket) -> bool:

@@ -69,7 +69,8 @@ class _Answer(NamedTuple):
 def test_stranger(machine: Machine, port: OpenPort, test_mailbox: str) -> Outcome:
     """Offer a message as another mail server does. The null sender needs no DNS and no SPF."""
     if port.smtpd is None:
-        return Outcome(OUTSIDE, str(port), UNKNOWN, "mail from outside is probed only with Postfix")
+        return Outcome(OUTSIDE, str(port), UNKNOWN,
+                       "mail from outside is probed only with a Postfix on the node itself")
     answer = _offer(machine, port.smtpd, "", test_mailbox or _postmaster(port, port.smtpd), {})
     if answer.is_accepted:
         return Outcome(OUTSIDE, str(port), OK, f"{port} accepts mail from outside mynetworks")

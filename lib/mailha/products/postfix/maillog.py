@@ -11,8 +11,9 @@ from datetime import datetime
 from typing import Callable, NamedTuple
 
 from mailha.common import errors
+from mailha.node.commands import exit_error
 from mailha.node.machine import Machine
-from mailha.products.postfix.instances import TIMEOUT, PostfixInstance
+from mailha.products.postfix.instances import TIMEOUT, PostfixContainer, PostfixInstance
 
 MAX_LINES, MAX_BYTES = 5000, 1 << 20
 """How much is read: lines of the journal or of a container, and bytes of a file."""
@@ -36,8 +37,7 @@ def read(machine: Machine, instance: PostfixInstance, since: float) -> list[LogL
     """Return the newest lines, in order. Those before `since` may be missing. Raises Failed."""
 
     def run(*command: str) -> str:
-        output = machine.children.run(command, timeout=TIMEOUT)
-        return os.fsdecode(output.stdout + output.stderr)
+        return os.fsdecode(machine.children.run(command, timeout=TIMEOUT).stdout)
 
     path, container = instance.settings.get("maillog_file", ""), instance.container
     time_of: Callable[[str], float]
@@ -46,9 +46,7 @@ def read(machine: Machine, instance: PostfixInstance, since: float) -> list[LogL
         zone = run(*instance.prefix, "date", "+%z").strip()
         time_of = functools.partial(_file_time, zone, machine.clock.wall())
     elif container:
-        options = ["--timestamps", f"--since={since:.0f}", f"--tail={MAX_LINES}"]
-        rows = run(*container.docker, "logs", *options, container.name).split("\n")
-        time_of = _docker_time
+        rows, time_of = _docker_log(machine, container, since).split("\n"), _docker_time
     else:
         options = ["--output=short-unix", f"--since=@{since:.0f}", f"--lines={MAX_LINES}"]
         output = run("journalctl", "--quiet", "--reverse", *options, *_journal_matches(instance))
@@ -61,6 +59,17 @@ def read(machine: Machine, instance: PostfixInstance, since: float) -> list[LogL
             except ValueError:
                 continue  # tail has cut the line
     return lines
+
+
+def _docker_log(machine: Machine, container: PostfixContainer, since: float) -> str:
+    """Read fewer lines after an error: Docker stops at the damage that a power cut can leave."""
+    for count in MAX_LINES, MAX_LINES // 10, MAX_LINES // 100:
+        options = ["--timestamps", f"--since={since:.0f}", f"--tail={count}"]
+        command = [*container.docker, "logs", *options, container.name]
+        output = machine.children.run(command, timeout=TIMEOUT, accept=(0, 1))
+        if not output.code:
+            return os.fsdecode(output.stdout + output.stderr)
+    raise exit_error(command, output)
 
 
 def _journal_matches(instance: PostfixInstance) -> list[str]:
