@@ -132,6 +132,14 @@ def test_one_failed_probe_is_neither_outage_nor_all_clear(node):
     assert "one probe has failed" in " ".join(output.out.split())
 
 
+def test_policy_that_refuses_only_the_probe_is_a_note(node):
+    last = result.read(node)
+    last.policy_reply = "554 5.7.1 Spam message rejected"
+    documents.write(node, result.FILE, last)
+    output = call(node, "check")
+    assert output.code == 0 and "[probe-refused]" in output.out
+
+
 def test_missing_timer_exits_with_0_but_is_not_called_safe(node):
     node.files.remove(watch_settings.LINK)
     node.files.remove(result.FILE)
