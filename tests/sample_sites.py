@@ -54,7 +54,9 @@ def site(group="dovecot", mirror="", **changes):
     return replace(Site(
         server.name if server else "the mail server", ["bob", "alice"], "bob",
         (addresses.new_ipv4(group, contents.address, 24, "eth0"),), volumes,
-        server.resources(INSTALLED, volumes, []) if server else [render.part(contents, MAILSERVER)],
+        # With several disks, cyrus-storage's parameters would need an imapd.conf.
+        server.resources(INSTALLED, volumes[:1], []) if server
+        else [render.part(contents, MAILSERVER)],
         database=MARIADB.primitive(), needs_database=group == "kopano", mta=mta,
         sync=f"{group}_config", mirror=mirror, fencing=FENCING, gateway="203.0.113.1",
         recipient="admin@example.com", contents=contents), **changes)

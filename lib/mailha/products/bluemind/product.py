@@ -71,10 +71,10 @@ class BluemindProduct(Product):
                   ) -> list[Primitive]:
         """Return the BlueMind resource, after cyrus-storage if the release has Cyrus."""
         release = profile.of_release(self.installed_version(machine, PACKAGE_QUERY_TIMEOUT).release)
+        if release.first >= (5, 0):
+            return [self.primitive()]
         storage_profile = "bluemind3" if release.first < (4, 0) else "bluemind4"
-        return [*([storage(volumes, {"profile": storage_profile})] if release.first < (5, 0)
-                  else []),
-                self.primitive()]
+        return [storage(machine, volumes, {"profile": storage_profile}), self.primitive()]
 
     def journals_data(self, directories: Collection[str]) -> bool:
         """Return True if the directories include the mailboxes but not the database."""

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Collection, Iterable, Sequence
 
 from mailha.cluster.cib import Cib, all_resources
@@ -106,9 +105,7 @@ class CyrusProduct(Product):
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
         """Return the resources for the storage check and for Cyrus."""
-        if len(volumes) > 1:
-            volumes = _with_paths_of_cyrus(machine, volumes)
-        return [storage(volumes, {}), self.primitive()]
+        return [storage(machine, volumes, {}), self.primitive()]
 
 
 def _postfix_uses_sasldb(machine: Machine) -> bool:
@@ -126,27 +123,24 @@ def _postfix_uses_sasldb(machine: Machine) -> bool:
     return False
 
 
-def storage(volumes: Sequence[Volume], parameters: dict[str, str]) -> Primitive:
+def storage(machine: Machine, volumes: Sequence[Volume], parameters: dict[str, str]) -> Primitive:
     """Return the resource that checks that the mail is on the right disks."""
-    devices = volumes[0].device if len(volumes) == 1 else " ".join(
-        f"{directory}={volume.device}" for volume in volumes for directory in volume.directories)
+    devices = volumes[0].device if len(volumes) == 1 else _device_of_each_path(machine, volumes)
     return Primitive("cyrus_storage", "ocf:mailha:cyrus-storage", operations(storage_agent.AGENT),
                      {**parameters, "device": devices})
 
 
-def _with_paths_of_cyrus(machine: Machine, volumes: Sequence[Volume]) -> list[Volume]:
-    """Give each disk the paths in imapd.conf that lead to it. cyrus-storage knows no others."""
+def _device_of_each_path(machine: Machine, volumes: Sequence[Volume]) -> str:
+    """Return PATH=DEVICE for the paths in imapd.conf. cyrus-storage refuses any other path."""
     imapd = config_reader.read_imapd(machine, CONFIGURATION, DISK_TIMEOUT)
     locations = paths.locate_each(machine, [use.path for use in imapd.uses], DISK_TIMEOUT)
-    result = []
+    words = []
     for volume in volumes:
-        held = []
         for path, (real, _) in locations.items():
             for directory in volume.directories:
                 if mounts.is_at_or_below(real, directory):
-                    held.append(directory if real == path else path)
-        result.append(replace(volume, directories=list(dict.fromkeys(held))))
-    return result
+                    words.append(f"{directory if real == path else path}={volume.device}")
+    return " ".join(dict.fromkeys(words))
 
 
 def _values(resource: ManagedResource, parameter: str) -> list[str]:
