@@ -20,7 +20,7 @@ from mailha.common import errors
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents, SiteUnit
-from mailha.site import backup, render
+from mailha.site import backup, history, render
 from mailha.status.gather import View
 from mailha.tasks import roles
 from mailha.tasks.backup import plan as operation
@@ -113,7 +113,8 @@ def on_bob(monkeypatch):
         monkeypatch.setattr(roles, "read_view", lambda machine: View(state, state.service))
         machine = FakeMachine()
         result = call(machine, "backup", *arguments)
-        assert machine.children.ran == []
+        # Only the record of the failure is shared with the other node.
+        assert all(history.ATTRIBUTE in ran.argv for ran in machine.children.ran)
         return result
 
     return run
