@@ -7,8 +7,9 @@ import pytest
 from fake_pair import serving_pair
 from fake_pair.program_settings import ADJUSTED
 
-from mailha.check import ports, requirements, safety, standby
+from mailha.check import nodes, ports, requirements, safety, standby
 from mailha.check import site as site_check
+from mailha.check.node import Facts
 from mailha.check.site import SiteFacts
 from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
@@ -119,6 +120,12 @@ def test_address_that_was_changed_by_hand_is_work_for_setup():
     pair.bob.facts["old_addresses"] = {RELAY: "192.0.2.49"}
     pair.alice.write("/root/answers", "", 0o600)
     assert "[open]" in pair.run(f"{SETUP} --dry-run").out
+
+
+def test_leftover_of_a_reinstalled_package_is_no_difference():
+    files = {"/etc/dovecot/conf.d/90-sieve.conf.ucf-dist": "1 1"}
+    facts = {"alice": Facts("alice", 0), "bob": Facts("bob", 0, files=files)}
+    assert not list(nodes.differences(facts))
 
 
 def test_each_requirement_has_a_repair():

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import fnmatch
 import shlex
 from typing import Callable, Iterable, Iterator, Mapping
 
@@ -17,6 +18,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
 from mailha.products.catalog import MAIL_SERVERS, mail_servers
+from mailha.sync.node_identity import EDITORS
 
 SAME_RELEASE = "install the same release, first on the standby"
 
@@ -163,6 +165,8 @@ def _differing_files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
     """Yield the files that differ both with the nodes' own names masked and with them left in."""
     paths = {path for node_facts in facts.values() for path in node_facts.files}
     paths -= _newer_on_standby(facts)
+    for rule in EDITORS:        # config-sync does not copy a leftover, such as *.ucf-dist
+        paths.difference_update(fnmatch.filter(paths, rule.pattern))
     differing = sorted(path for path in paths if all(
         len({node_facts.files.get(path, " ").split(" ")[index]
              for node_facts in facts.values()}) > 1

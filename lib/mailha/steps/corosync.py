@@ -336,7 +336,9 @@ class StartCluster(Step):
         """Enable and start both units."""
         for unit in UNITS:
             if not self._is("enabled", unit):
-                self.node.run(["systemctl", "enable", "--quiet", unit], timeout=STOP_TIMEOUT)
+                # update-rc.d fails for Pacemaker's init script, which has no run levels.
+                enable = ["env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "enable", "--quiet", unit]
+                self.node.run(enable, timeout=STOP_TIMEOUT)
         self.node.run(["systemctl", "start", *UNITS], timeout=STOP_TIMEOUT)
 
     def _is(self, state: str, unit: str) -> bool:
