@@ -20,9 +20,10 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 
 DNS_WITHOUT_LIBRARIES = """
 from mailha.check.senders import address_files, dns_records, notes, senders
+from mailha.node.machine import Machine
 address_files.bound_sources = senders.effective_sources = lambda *arguments: []
 senders.compare = lambda *arguments: senders.DnsComparison([], [dns_records.NO_LIBRARIES], True)
-sys.exit(notes(None, [])[0].remedy)
+sys.exit(notes(Machine("/nowhere"), [])[0].remedy)
 """
 
 

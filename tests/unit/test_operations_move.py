@@ -19,9 +19,16 @@ from mailha.pair.node import Node, NodeUnreachable
 from mailha.site.model import Pair
 from mailha.steps import cluster, watch_timer
 from mailha.tasks.setup import move
-from mailha.tasks.setup.steps import data, transfer
+from mailha.tasks.setup.steps import continuity, data, transfer
 
 PLAN = move.MigrationPlan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
+
+
+class ThisHost(Node):
+    """A node on which mailha need not be installed."""
+
+    def call(self, function, **arguments):
+        return function(Machine(), **arguments)
 
 
 def scripted(outputs=()):
@@ -37,7 +44,7 @@ def test_file_changed_during_the_first_copy_is_copied_again(tmp_path):
     start_time = int(time.time())
 
     def copy(**more):
-        data.copy(Node(Machine(), "bob"), {str(index.parent): str(copied.parent)}, [], **more)
+        data.copy(ThisHost(Machine(), "bob"), {str(index.parent): str(copied.parent)}, [], **more)
         return copied.read_text()
 
     assert copy() == "before"
@@ -53,7 +60,7 @@ def test_machine_directories_are_not_copied(tmp_path):
     for name in ("backup [1]/dump", "backup 1/dump"):
         (tmp_path / "srv" / name).parent.mkdir(parents=True)
         (tmp_path / "srv" / name).touch()
-    data.copy(Node(Machine(), "bob"), {f"{tmp_path}/srv": f"{tmp_path}/new"},
+    data.copy(ThisHost(Machine(), "bob"), {f"{tmp_path}/srv": f"{tmp_path}/new"},
               [f"{tmp_path}/srv/backup [1]"])
     assert [path.parent.name for path in tmp_path.glob("new/*/dump")] == ["backup 1"]
 
@@ -74,7 +81,7 @@ def test_timer_starts_on_both_nodes_after_the_site_runs():
     kinds = [type(step) for step in steps]
     assert kinds.index(transfer.Commit) < kinds.index(cluster.WaitForSite) \
         < kinds.index(watch_timer.StartTimer)
-    for step in steps[kinds.index(watch_timer.StartTimer):]:
+    for step in steps[kinds.index(watch_timer.StartTimer):kinds.index(continuity.VerifyUnits)]:
         step.apply()
     assert all("enable --quiet --now mailha-watch.timer" in node.log for node in pair.nodes)
     assert ["start mailha-watch.service" in node.log for node in pair.nodes] == [True, False]
@@ -105,7 +112,7 @@ def original(tmp_path, monkeypatch):
         (tmp_path / "systemctl").write_text(f"#!/bin/sh\ncd {tmp_path}\n{systemctl}\n")
         (tmp_path / "systemctl").chmod(0o700)
         monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
-        return Node(Machine(), "bob")
+        return ThisHost(Machine(), "bob")
     return make
 
 
