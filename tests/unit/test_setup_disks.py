@@ -26,7 +26,7 @@ class Shell(Node):
     def __init__(self):
         super().__init__(Machine(), "alice")
 
-    def call(self, function, timeout, **arguments):
+    def call(self, function, timeout=None, **arguments):
         return function(None, **arguments)
 
 

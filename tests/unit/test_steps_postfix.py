@@ -149,7 +149,7 @@ def test_postfix_moves_with_the_mail_only_after_a_yes(monkeypatch, typed, given,
     monkeypatch.setattr(running_pair.unit, "reserved", lambda *_: contextlib.nullcontext())
     machine, pair, out = FakeMachine(), running(), io.StringIO()
     running_pair.update(machine, Terminal(out, out), questions.Questions(machine, given), pair,
-                        dry_run=False)
+                        running_pair.Work(extends=True), dry_run=False)
     assert is_loaded(pair) == moves
     assert ("The MX record must point to 192.0.2.50" if moves else "/etc/mailha/one-node") \
         in " ".join(out.getvalue().split())
