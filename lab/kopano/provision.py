@@ -20,7 +20,7 @@ from .standin import schema
 from .standin.release import DEFAULT, Release
 
 # The same on every node, because files on the shared disk are owned by uid and gid.
-KOPANO_ID = 990
+KOPANO_ID = 970
 MYSQL_PASSWORD = "lab-kopano"
 USERS = tuple(
     # IMAP and POP3 are disabled by default; an administrator enables them with kopano-admin.

@@ -38,10 +38,10 @@ systemctl enable --now mariadb {" ".join(f"kopano-{name}" for name in SERVICES)}
 """Gives a running machine its users, and starts the services."""
 
 
-def provisioner(suite: str) -> Provision:
-    """Return a provision that installs the software on a node with the layer POSTFIX."""
+def provisioner(suite: str, recipe: layer.Recipe = POSTFIX) -> Provision:
+    """Return a provision that installs the software on a node whose layer has Postfix."""
     def install(node: str, disk: Path) -> None:
-        postfix = layer.place(suite, POSTFIX)
+        postfix = layer.place(suite, recipe)
         (disk / "etc/postfix").mkdir(parents=True)
         for name in ("passwd", "group", "shadow", "gshadow"):       # with Postfix's users
             shutil.copy2(postfix / "etc" / name, disk / "etc" / name)

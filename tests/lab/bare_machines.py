@@ -33,9 +33,10 @@ INTERRUPT = "\x03"
 # patterns match, the first one is used only once.
 DIALOG = """
 import json, re, signal, sys, pexpect
-answers, until, interrupted = json.loads(sys.argv[1])
+mailha, answers, until, interrupted = json.loads(sys.argv[1])
 # A test run in the background ignores SIGINT, and the child would inherit that.
-child = pexpect.spawn("mailha setup", timeout=None, encoding="utf-8", dimensions=(50, 200),
+child = pexpect.spawn(mailha[0], [*mailha[1:], "setup"], timeout=None, encoding="utf-8",
+                      dimensions=(50, 200),
                       preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
 child.logfile_read = sys.stdout
 asked = []
@@ -75,7 +76,7 @@ print(admin.create("user.{user}"))"""
 
 
 @contextlib.contextmanager
-def machines(suffix, provision, *, disks, layers=(), kind=Lab, **options):
+def machines(suffix, provision, *, disks, layers=(), kind=Lab, suite=SUITE, **options):
     """Start two machines with SSH, and with an unconfigured Corosync."""
     def bare(node, disk):
         for file in ("etc/corosync/corosync.conf", "etc/corosync/authkey",
@@ -85,9 +86,9 @@ def machines(suffix, provision, *, disks, layers=(), kind=Lab, **options):
         (disk / "etc/ssh/sshd_config.d/lab.conf").write_text(CHEAP_LOGINS)
 
     def recorder(node, disk):
-        book.install(disk, SUITE)
+        book.install(disk, suite)
 
-    lab = kind(f"t{os.getpid()}-{suffix}", suite=SUITE, disks=disks, layers=layers,
+    lab = kind(f"t{os.getpid()}-{suffix}", suite=suite, disks=disks, layers=layers,
                provision=[bare, recorder, provision], post_seconds=1.0, **options)
     with keep(lab):
         lab.up(wait=False)
@@ -98,7 +99,8 @@ def machines(suffix, provision, *, disks, layers=(), kind=Lab, **options):
 
 def _start_ssh(lab, node):
     wait_for(f"the boot of {node}", lambda: booted(lab, node))
-    lab.execute(node, ["sh", "-euc", "ssh-keygen -A; systemctl enable --now ssh"], timeout=60)
+    script = "systemctl is-active ssh.socket || { ssh-keygen -A; systemctl enable --now ssh; }"
+    lab.execute(node, ["sh", "-euc", script], timeout=60)
 
 
 def install_again(lab, node):
@@ -149,8 +151,9 @@ def answer(lab, *first, until=(), interrupted=False):
     first: answers that take precedence over ANSWERS. until: close the terminal after this output.
     interrupted: send Ctrl-C before closing it.
     """
+    mailha = getattr(lab, "mailha", ["mailha"])
     result = lab.execute("alice", ["python3", "-c", DIALOG, json.dumps(
-        [[*first, *ANSWERS], [*until], interrupted])], timeout=1200, check=False)
+        [mailha, [*first, *ANSWERS], [*until], interrupted])], timeout=1200, check=False)
     print(result.stdout, result.stderr)
     return result
 

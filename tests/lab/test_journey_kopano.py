@@ -2,7 +2,8 @@
 """The journey of a site with Postfix, Kopano (the stand-in) and MariaDB.
 
 Setup runs on the machine that has no mail yet. The mail server keeps its two addresses, and a
-sender that knows only these runs from the first stage to the last.
+sender that knows only these runs from the first stage to the last. The machines have the shape of
+Ubuntu: see mailserver.ubuntu.
 """
 
 from __future__ import annotations
@@ -10,22 +11,24 @@ from __future__ import annotations
 import pytest
 
 import bare_machines
-import kept_addresses
-import kopano_site
+import ubuntu_site
 from bare_machines import ADDRESS, answer, answer_until_restart, booted, drill, log_in, prompts
 from journeys import (back_up, fail_script_and_resume, healthy, messages_to, repeat_until_success,
                       succeed, switch_over)
-from kept_addresses import BOTH, NEW, SECOND, configure_network, holders, restart, sources
+from kept_addresses import BOTH, NEW, SECOND, holders, restart, sources
 from kopano.provision import USERS
+from mailserver import ubuntu
 from mirrored import active, other, task
+from ubuntu_site import configure_network, findings, invocations
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, words
+
+LDAP = "192.0.2.50 ldap.example.org"
 
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with kopano_site.single_server() as lab:
-        kept_addresses.give_old_addresses(lab, *BOTH)
+    with ubuntu_site.single_server() as lab:
         yield lab
 
 
@@ -64,7 +67,8 @@ def test_setup_offers_the_present_addresses_and_says_how_to_renumber(lab, serves
                     ["address for the mail clients", ""])
     assert result.returncode == 1 and len(["the other machine", *prompts(result)]) <= 14
     assert (f"Remove {ADDRESS} and {SECOND} from the network's configuration of bob: "
-            f"{kept_addresses.NETWORK_FILE}.") in words(result)
+            f"{ubuntu.NETPLAN}.") in words(result)
+    assert result.stdout.count("KeepConfiguration=static") == 2
 
 
 def test_address_that_comes_back_at_boot_is_refused(lab, serves_as_before):
@@ -104,6 +108,38 @@ def test_check_reports_a_node_that_would_get_the_address_back(lab):
     assert result.returncode and f"on bob assigns the floating address {ADDRESS}" in words(result)
 
 
+def test_unattended_upgrade_restarts_neither_the_network_nor_the_mail(lab):
+    spared = ("systemd-networkd", "corosync", "pacemaker", "mariadb", "kopano-server", "postfix")
+    before, resolver = invocations(lab, "bob", *spared), invocations(lab, "bob", "systemd-resolved")
+    ubuntu_site.upgrade_unattended(lab, "bob", "libcap2")
+    assert invocations(lab, "bob", "systemd-resolved") != resolver
+    assert invocations(lab, "bob", *spared) == before
+
+
+def test_addresses_survive_a_restart_of_networkd_after_the_remedy(lab, serves_as_before):
+    unused = "198.51.100.77"
+    add_and_restart = (f"ip address add {unused}/24 dev eth0; systemctl restart systemd-networkd; "
+                       "/usr/lib/systemd/systemd-networkd-wait-online --interface=eth0")
+    sh(lab, "alice", add_and_restart)
+    wait_for("networkd to remove an address", lambda: not holders(lab, unused))
+    for finding in findings(lab, "address-not-kept"):
+        sh(lab, finding["node"], finding["remedy"])
+    before = invocations(lab, "bob", "kopano-server")
+    sh(lab, "bob", add_and_restart)
+    assert not findings(lab, "address-not-kept")
+    sh(lab, "bob", f"ip address delete {unused}/24 dev eth0")
+    serves_as_before("bob")
+    assert invocations(lab, "bob", "kopano-server") == before
+
+
+def test_check_names_the_hosts_that_cloud_init_would_remove(lab):
+    sh(lab, "bob", f"echo {LDAP} >>/etc/hosts")
+    wait_for("the line on alice", lambda: LDAP in sh(lab, "alice", "cat /etc/hosts"))
+    sh(lab, "alice", f"echo {LDAP} >>{ubuntu.HOSTS_TEMPLATE}")
+    [finding] = findings(lab, "hosts-rewritten")
+    assert "removes ldap.example.org from /etc/hosts when bob boots" in finding["found"]
+
+
 def test_mail_is_deferred_while_server_restarts(lab, traffic):
     """During the restart, Kopano reports its users as unknown."""
     message_arrives(lab, "before")
@@ -124,6 +160,12 @@ def test_mail_is_delivered_soon_after_switchover(lab):
     drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email, "--switchover",
           node="alice")
     message_arrives(lab, "after")
+
+
+def test_line_in_etc_hosts_has_survived_the_boot_of_bob(lab):
+    assert active(lab) == "bob"
+    for node in lab.plan.nodes:
+        assert sh(lab, node, "cat /etc/hosts").count(LDAP) == 1
 
 
 def test_switchover_moves_the_database(lab, traffic, serves_as_before):

@@ -49,15 +49,15 @@ def words(result):
     return " ".join((result.stdout + result.stderr).split())
 
 
-def check(lab, node):
+def check(lab, node, *options):
     """Run `mailha check` on a node, and return the first result that covers its peer.
 
     The command waits 15 s for the peer's facts. On a busy host that is not always enough, and it
     rightly reports that it could not check them.
     """
     def complete_result():
-        result = lab.execute(node, ["mailha", "check"], timeout=120, check=False)
-        if "it did not answer within" in result.stderr:
+        result = lab.execute(node, ["mailha", "check", *options], timeout=120, check=False)
+        if "it did not answer within" in result.stdout + result.stderr:
             print(result.stderr)
             return None
         return result

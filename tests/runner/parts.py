@@ -9,9 +9,10 @@ import subprocess
 from pathlib import Path
 from typing import Callable, Sequence
 
+from twonode import image
+
 from runner import job
 from runner.job import CHECKOUT, Job
-from twonode import image
 
 USUAL = os.environ.get("LAB_SUITE", "bookworm")
 """The Debian release of the machines, apart from JOURNEY_SUITES and the marker each_debian."""
@@ -63,7 +64,7 @@ LONGEST = (
 )
 """These files start first and in this order, so that none of them runs alone at the end."""
 
-JOURNEY_SUITES = {"journey_dovecot": "trixie"}
+JOURNEY_SUITES = {"journey_dovecot": "trixie", "journey_kopano": "trixie"}
 """The journeys that run on another Debian than the usual one, except in `release`."""
 
 UNIT_JOBS = 3

@@ -18,7 +18,7 @@ def show(terminal: Terminal, pair: Pair) -> None:
     for node in pair.nodes:
         facts = system.SystemFacts(**node.call(_collect, floating=pair.site.contents.floating))
         for finding in system.findings(node.name, facts):
-            terminal.say(f"Note: {finding.found}. {finding.why} As root on {node.name}:")
+            terminal.say(f"note: {finding.found}. {finding.why} As root on {node.name}:")
             terminal.line(f"  {finding.remedy}")
 
 
