@@ -5,7 +5,7 @@ import pytest
 import ubuntu_kernel
 from fake_machine import FakeMachine
 from mailha.check import system
-from mailha.cluster.watchdog import LINK
+from mailha.cluster.watchdog import LINK, SbdSettings
 from mailha.site import kernel_modules
 from mailha.site.kernel_modules import DRIVER_FILE, SOFTDOG_FILE
 
@@ -35,12 +35,14 @@ def problems(machine):
         (BOTH, {"/etc/modules-load.d/modules.conf": "loop\niTCO-wdt\n"}, ["iTCO_wdt"]),
         (["i6300esb"], {}, ["i6300esb"]),
         (["i6300esb"], {"/dev/watchdog": ""}, []),
+        (["i6300esb"], {"/etc/default/sbd": "# made by hand"}, []),
+        (["iTCO_wdt"], {"/etc/modprobe.d/own.conf": "blacklist iTCO_wdt"}, []),
         (BOTH, {}, []),
         ([], {}, []),
     ],
 )
 def test_only_the_tested_watchdog_loads_despite_the_blacklist(hardware, files, loaded):
-    machine = machine_with(files)
+    machine = machine_with({"/etc/default/sbd": SbdSettings().to_text(), **files})
     ubuntu_kernel.install(machine, *hardware)
     kernel_modules.load_watchdog(machine)
     assert [ran.argv[1] for ran in machine.children.ran] == loaded

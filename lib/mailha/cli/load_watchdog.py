@@ -11,8 +11,8 @@ from mailha.site import kernel_modules
 
 DESCRIPTION = """\
 If sbd's watchdog device is missing, load its driver, even if the driver is blacklisted. That is the
-watchdog driver in /etc/modules-load.d, or else the only one that suits the hardware. sbd.service
-runs this command."""
+watchdog driver in /etc/modules-load.d. If 'mailha setup' has configured sbd and none is listed, it
+is the only one that suits the hardware. sbd.service runs this command."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:

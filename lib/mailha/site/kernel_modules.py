@@ -16,6 +16,8 @@ from mailha.cluster import watchdog
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 
+MARKER = "# Made by 'mailha setup'"
+
 SOFTDOG = "softdog"
 SOFTDOG_FILE = "/etc/modules-load.d/mailha-softdog.conf"
 DRIVER_FILE = "/etc/modules-load.d/mailha-watchdog.conf"
@@ -43,8 +45,8 @@ def load_watchdog(machine: Machine) -> None:
 
 @remote("kernel_modules.probe_watchdog")
 def probe_watchdog(machine: Machine) -> None:
-    """Load a driver that suits the hardware. The caller must test the watchdog."""
-    _load_first(machine, _hardware_drivers(machine))
+    """Load a listed driver, or one that suits the hardware. The caller must test the watchdog."""
+    _load_first(machine, [*_listed_drivers(machine), *_hardware_drivers(machine)])
 
 
 @remote("kernel_modules.unlisted_driver")
@@ -61,7 +63,8 @@ def boot_problems(machine: Machine) -> dict[str, str]:
     needed = {"drbd": DRBD_REMEDY} if machine.files.exists("/proc/drbd") else {}
     if machine.files.exists(watchdog.LINK) and (driver := _present_driver(machine)):
         needed[driver] = f"install all modules of that kernel; on Ubuntu, install {UBUNTU_PACKAGE}"
-        if _is_blacklisted(machine, driver) and driver not in _drivers_at_boot(machine):
+        is_blacklisted = driver in _blacklist(machine, "/lib", "/etc")
+        if is_blacklisted and driver not in _drivers_at_boot(machine):
             problems[f"the watchdog driver {driver} is blacklisted"] = (
                 f"add the line '{driver}' to {DRIVER_FILE}"
             )
@@ -110,6 +113,8 @@ def _drivers_at_boot(machine: Machine) -> list[str]:
     """
     if listed := _listed_drivers(machine):
         return listed
+    if not any(MARKER in _read(machine, path) for path in watchdog.FILES):
+        return []
     suitable = _hardware_drivers(machine)
     return suitable if len(suitable) == 1 else []
 
@@ -120,17 +125,17 @@ def _listed_drivers(machine: Machine) -> list[str]:
     if own := name.findall(f"{_read(machine, SOFTDOG_FILE)}\n{_read(machine, DRIVER_FILE)}"):
         return own
     listed = name.findall(_read_directory(machine, os.path.dirname(DRIVER_FILE)).replace("-", "_"))
-    drivers = _all_drivers(machine)
+    drivers = {*_all_drivers(machine), "ipmi_watchdog"}
     return [module for module in listed if module in drivers]
 
 
 def _hardware_drivers(machine: Machine) -> list[str]:
-    """Return the watchdog drivers that udev would load without a blacklist."""
+    """Return the watchdog drivers that udev would load without the kernel's blacklist."""
     devices = []
     for bus in ("pci", "platform", "acpi", "amba"):
         for device in machine.files.names(f"/sys/bus/{bus}/devices"):
             devices.append(_read(machine, f"/sys/bus/{bus}/devices/{device}/modalias"))
-    drivers, suitable = _all_drivers(machine), set()
+    drivers, suitable = _all_drivers(machine) - _blacklist(machine, "/etc"), set()
     for pattern, module in re.findall(r"(?m)^alias (\S+) (\S+)", _index(machine, "alias")):
         if module in drivers and fnmatch.filter(devices, pattern):
             suitable.add(module)
@@ -143,9 +148,9 @@ def _all_drivers(machine: Machine) -> set[str]:
     return {name.replace("-", "_") for name in names}
 
 
-def _is_blacklisted(machine: Machine, module: str) -> bool:
-    text = "\n".join(_read_directory(machine, f"/{top}/modprobe.d") for top in ("lib", "etc"))
-    return module in re.findall(r"(?m)^\s*blacklist\s+(\w+)", text.replace("-", "_"))
+def _blacklist(machine: Machine, *parents: str) -> set[str]:
+    text = "\n".join(_read_directory(machine, f"{parent}/modprobe.d") for parent in parents)
+    return set(re.findall(r"(?m)^\s*blacklist\s+(\w+)", text.replace("-", "_")))
 
 
 def _newest_kernel(machine: Machine) -> str:

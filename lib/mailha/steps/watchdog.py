@@ -19,14 +19,12 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.pair.waiting import wait_until
 from mailha.services.contents import Contents
 from mailha.site import kernel_modules
-from mailha.site.kernel_modules import DRIVER_FILE, SYSFS
+from mailha.site.kernel_modules import DRIVER_FILE, MARKER, SYSFS
 from mailha.steps import corosync, fencing, packages, units, witness
 from mailha.steps.step import Step
 from mailha.steps.witness import SYSTEMCTL
 
 DEVICE = SbdSettings().device
-
-MARKER = "# Made by 'mailha setup'"
 
 PRESET = "/etc/systemd/system-preset/00-mailha-sbd.preset"
 MODULES = kernel_modules.SOFTDOG_FILE
@@ -115,7 +113,7 @@ def holders(node: Node) -> list[str]:
 
 def needs_softdog(node: Node) -> bool:
     """Return True if a node has no hardware watchdog. Loads its driver, but opens no device."""
-    if not node.exists(DEVICE) and not node.exists(MODULES):
+    if not node.exists(DEVICE):
         node.call(kernel_modules.probe_watchdog)
     if not node.exists(DEVICE) or _attribute(node, "identity") == "Software Watchdog":
         return True
