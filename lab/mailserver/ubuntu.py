@@ -86,7 +86,7 @@ ExecStart=ip address flush scope global
 _ENABLED = {
     "sysinit.target": ("lab-flush.service", "systemd-resolved.service"),
     "sockets.target": ("ssh.socket",),
-    "multi-user.target": ("systemd-networkd.service", "ufw.service", "unattended-upgrades.service"),
+    "multi-user.target": ("systemd-networkd.service", "ufw.service"),
     "network-online.target": ("systemd-networkd-wait-online.service",),
     "cloud-init.target": (
         "cloud-init-main.service",
