@@ -169,7 +169,12 @@ class Dialogue:
     def _read(self, tag: str, command: str, arguments: List[str], session: Session) -> None:
         """Search for a subject, or return the subjects of a range of messages."""
         try:
-            messages = [session.fetch(item.number) for item in session.items()]
+            items, start = session.items(), 1
+            if command == "FETCH":
+                first, _, last = arguments[0].partition(":")
+                start = int(first)
+                items = items[start - 1:int(last or first)]
+            messages = [session.fetch(item.number) for item in items]
         except (ServerRefused, ServerUnreachable):
             self._conversation.say(f"{tag} NO {command} error reading folder")
             return
@@ -181,9 +186,8 @@ class Dialogue:
                                for number, line in enumerate(lines, 1) if wanted in line)
             self._conversation.say(f"* SEARCH {numbers}".rstrip())
         else:
-            first, _, last = arguments[0].partition(":")
-            for number in range(int(first), int(last or first) + 1):
-                text = f"{lines[number - 1]}\r\n\r\n"
+            for number, line in enumerate(lines, start):
+                text = f"{line}\r\n\r\n"
                 self._conversation.say(f"* {number} FETCH (BODY[HEADER.FIELDS (SUBJECT)] "
                                        f"{{{len(text)}}}\r\n{text})")
         self._conversation.say(f"{tag} OK {command} completed")
