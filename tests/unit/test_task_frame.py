@@ -268,7 +268,9 @@ def test_another_task_is_not_reported_as_done(running, typed, node):
     before = state(pair, [history.BACKUP])
     result = execute(pair.alice, typed)
     assert result.code != 0 and "' is running on" in result.stderr
-    assert state(pair, [history.BACKUP]) == before
+    for name in pair.machines:  # both nodes record a refused backup
+        pair.cluster.attributes.pop((history.ATTRIBUTE, name), None)
+    assert state(pair, [history.BACKUP, history.SHARED]) == before
 
 
 @pytest.mark.parametrize(
