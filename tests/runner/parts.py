@@ -9,10 +9,9 @@ import subprocess
 from pathlib import Path
 from typing import Callable, Sequence
 
-from twonode import image
-
 from runner import job
 from runner.job import CHECKOUT, Job
+from twonode import image
 
 USUAL = os.environ.get("LAB_SUITE", "bookworm")
 """The Debian release of the machines, apart from JOURNEY_SUITES and the marker each_debian."""
