@@ -322,7 +322,7 @@ def test_slow_node_is_not_reported_as_unpaired(node):
     node.children.answer(["ssh"], function=time_out)
     output = call(node, "check")
     assert output.code == 3
-    assert "the facts of bob: it did not answer within 15 s" in output.err
+    assert "the facts of bob: it did not answer within 45 s" in output.err
     assert "Some checks could not be run" in output.out and "paired" not in output.out
 
 

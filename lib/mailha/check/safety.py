@@ -39,10 +39,13 @@ second, and a very busy node several seconds. Reading the CIB is allowed twice t
 NAGIOS_QUERY_TIMEOUT = 4.0
 """Replaces QUERY_TIMEOUT with --nagios, so that a hung Pacemaker is reported within ten seconds."""
 
-FACTS_TIMEOUT = 15.0
-"""Timeout for fetching the other nodes' facts in parallel, in seconds. An idle node needs one
-second.
+FACTS_TIMEOUT = 45.0
+"""Timeout for fetching the other nodes' facts in parallel, in seconds. They cost up to four seconds
+of CPU time, and a busy node must not look hung.
 """
+
+POWER_TIMEOUT = 15.0
+"""Timeout for fencing devices, in seconds."""
 
 NAGIOS_POWER_TIMEOUT = 5.0
 """Timeout for fencing devices with --nagios, in seconds. Nagios often gives up after ten
@@ -110,7 +113,7 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> Safet
     report = SafetyReport(situation.here)
     with ThreadPoolExecutor(2) as executor:
         readings = executor.submit(power.read, machine, cib, situation.here, situation.status,
-                                   FACTS_TIMEOUT if login else NAGIOS_POWER_TIMEOUT)
+                                   POWER_TIMEOUT if login else NAGIOS_POWER_TIMEOUT)
         foreign_owners = executor.submit(addresses.find_foreign_owners, machine,
                                          replace(situation, facts=dict(situation.facts)))
         answer_times = _add_other_nodes(machine, situation, report) if login else {}
