@@ -10,7 +10,7 @@ from fake_pair import serving_pair
 
 from mailha.check.ports import PortFacts
 from mailha.node.sockets import TcpListener
-from mailha.site import observation, reach
+from mailha.site import closed_ports, observation, reach
 
 
 @pytest.fixture
@@ -52,6 +52,13 @@ def test_lost_path_is_a_warning_within_a_minute_until_it_is_forgotten(pair):
     assert f"bob cannot reach {pair.site.ip}:143" in report["summary"]
     assert reach.FILE in report["findings"][0]["remedy"]
     pair.bob.files.remove(reach.FILE)
+    assert minutes(pair, 2)["state"] == "ok"
+
+
+def test_port_that_was_added_to_closed_ports_is_no_fault(pair):
+    minutes(pair, 1)
+    pair.blocked = {143}
+    pair.alice.write(closed_ports.FILE, "143 192.0.2.0/24  # only the office\n")
     assert minutes(pair, 2)["state"] == "ok"
 
 

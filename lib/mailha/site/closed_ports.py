@@ -38,12 +38,18 @@ def file_text(allowed: Mapping[str, Sequence[str]]) -> str:
     return HEADER + "".join(f"{' '.join([port, *clients])}\n" for port, clients in allowed.items())
 
 
-def table(machine: Machine, floating: Sequence[str]) -> str:
-    """Return the table for FILE, or "" if it lists no port. Raises errors.Failed."""
+def listed(machine: Machine) -> set[int]:
+    """Return the ports in FILE. Raises errors.Failed."""
+    ports, _ = _read(machine)
+    return set(map(int, ports))
+
+
+def _read(machine: Machine) -> tuple[set[str], list[str]]:
+    """Return the ports in FILE, and the rules that admit their clients."""
     try:
         lines = os.fsdecode(machine.files.read(FILE)).splitlines()
     except FileNotFoundError:
-        return ""
+        return set(), []
     except OSError as error:
         raise errors.Failed(f"cannot read {FILE}: {error.strerror}") from None
     ports, rules = set(), []
@@ -61,6 +67,12 @@ def table(machine: Machine, floating: Sequence[str]) -> str:
             ports.add(str(int(port)))
             match = f"tcp dport {int(port)} "
         rules += [f"{match}{_family(network)} saddr {network} accept" for network in networks]
+    return ports, rules
+
+
+def table(machine: Machine, floating: Sequence[str]) -> str:
+    """Return the table for FILE, or "" if it lists no port. Raises errors.Failed."""
+    ports, rules = _read(machine)
     if not ports:
         return ""
     # "fib" spares what arrives on another interface, such as that of a VPN or a container.

@@ -14,7 +14,7 @@ from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical, describe, listens
 from mailha.services import contents
-from mailha.site import address_move, observation, routed
+from mailha.site import address_move, closed_ports, observation, routed
 from mailha.site.address_agent import OUTSIDE_TEST
 from mailha.site.address_move import QUERY_TIMEOUT
 from mailha.site.routed import CONFIRMED
@@ -80,6 +80,8 @@ def _endpoints(machine: Machine, service: MailService) -> list[tuple[str, int]]:
         if member.agent == contents.MOUNTS_AGENT and machine.files.exists(contents.FILE):
             public = observation.public_ports(contents.read(machine))
             ports = public.intersection(observation.STANDARD_PORTS)
+            with contextlib.suppress(errors.Failed):  # the comparison of the firewalls reports it
+                ports -= closed_ports.listed(machine)
         elif member.agent == address_move.AGENT:
             if not routed.setting(member.parameters(), OUTSIDE_TEST):
                 addresses.discard(canonical(member.value("ip")))
