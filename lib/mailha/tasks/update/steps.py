@@ -115,19 +115,17 @@ class RequireModules(Step):
 
     title = "check the modules of the next kernel"
 
-    def _problems(self) -> dict[str, str]:
-        try:
-            return self.node.call(kernel_modules.boot_problems)
-        except CommandFailed:
-            return {}  # mailha 1.1 does not know the request
-
     def done(self) -> bool:
-        """Return True if no module is known to be missing."""
-        return not self._problems()
+        """Return False: the step changes nothing, and can be repeated."""
+        return False
 
     def apply(self) -> None:
         """Raise errors.Failed with the first problem."""
-        for problem, remedy in self._problems().items():
+        try:
+            problems = self.node.call(kernel_modules.boot_problems)
+        except CommandFailed:
+            return  # mailha 1.1 does not know the request
+        for problem, remedy in problems.items():
             raise errors.Failed(
                 f"{self.node.name} was not rebooted: {problem} [{catalog.MODULE_MISSING.name}]",
                 remedy=remedy,
