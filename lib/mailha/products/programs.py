@@ -8,9 +8,6 @@ node appends to "root".
 
 Each Setting is stated once: setup applies what its `find` script reports, and `mailha check` runs
 only that script.
-
-A second table, DUMPS, lists the databases that a backup must dump, because their files cannot be
-copied while they are running.
 """
 
 from __future__ import annotations
@@ -492,7 +489,7 @@ systemctl enable --quiet --now --no-block mailha-exim.service
     queues=("/var/spool/exim4/input", "/var/spool/exim/input"),
 )
 
-_REDIS = """\
+REDIS_CLIENT = """\
 config=$(ls -U ${instance:+/etc/redis/redis-$instance.conf /etc/valkey/valkey-$instance.conf} \\
     /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null | head -n 1)
 setting() { sed -n "s/^$1  *//p" "${config:-/dev/null}" | tail -n 1 | tr -d '"\\r'; }
@@ -508,7 +505,7 @@ command that talks to the server.
 REDIS = Program(
     units=("redis*.service", "valkey*.service"),
     files=("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf"),
-    begin=_REDIS,
+    begin=REDIS_CLIENT,
     settings=[
         Setting(
             "redis-journal",
@@ -642,71 +639,6 @@ TABLE = (
 )
 
 CHANGE_RELAY_ORIGIN = f"origin=$1\n{SET_ORIGIN}systemctl try-restart mailha-postfix"
-
-
-class Dump(NamedTuple):
-    """How `mailha backup` dumps one kind of database.
-
-    name: the kind of database.
-    units: patterns for its services; each service gets its own dump.
-    agents: the resource types that run it without a unit.
-    suffix: the suffix of the dump file.
-    script: writes the dump to $file. $instance is the part of the unit's name after the "@".
-    """
-
-    name: str
-    units: Sequence[str]
-    agents: Sequence[str]
-    suffix: str
-    script: str
-
-
-DUMPS = (
-    Dump(
-        "mariadb",
-        ("mariadb.service", "mariadb@*.service", "mysql.service", "mysqld.service"),
-        ("mysql", "mariadb"),
-        "sql",
-        """\
-"$(command -v mariadb-dump || echo mysqldump)" ${instance:+--defaults-group-suffix=.$instance} \\
-    --all-databases --single-transaction --routines --events --hex-blob --max-allowed-packet=1G \\
-    >"$file"
-""",
-    ),
-    Dump(
-        "postgresql",
-        ("postgresql.service", "postgresql[@-]*.service", "bm-postgresql.service"),
-        ("pgsql",),
-        "sql",
-        """\
-# Debian's instance 15-main is the cluster 15/main.
-[ -z "$instance" ] || export PGCLUSTER="${instance%%-*}/${instance#*-}"
-runuser -u postgres -- pg_dumpall --no-password --clean --if-exists >"$file"
-""",
-    ),
-    Dump(
-        "slapd",
-        ("slapd.service",),
-        ("slapd",),
-        "ldif",
-        """\
-settings=$(slapcat -n 0)
-printf '%s\\n' "$settings" | sed -n 's/^olcSuffix: //p' | while read -r suffix; do
-    slapcat -b "$suffix"
-done >"$file"
-""",
-    ),
-    Dump(
-        "redis",
-        ("redis.service", "valkey.service", "redis-server*.service", "valkey-server*.service"),
-        ("redis",),
-        "rdb",
-        _REDIS
-        + """\
-$client --rdb "$file"
-""",
-    ),
-)
 
 
 def rows_for_site(site: Contents) -> list[Program]:

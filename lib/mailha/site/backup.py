@@ -18,7 +18,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
-from mailha.products.programs import DUMPS
+from mailha.products.dumps import DUMPS
 from mailha.services import contents
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
 from mailha.site import addresses
