@@ -130,6 +130,9 @@ class FakeFiles:
             raise errors.Failed(f"{path} is larger than {limit} bytes")
         return self.content[path]
 
+    text = node_files.Files.text
+    edited_text = node_files.Files.edited_text
+
     def write_atomic(self, path: str, data: bytes, mode: int = 0o644) -> None:
         self._check_writable("write", path)
         if not self._is_directory(os.path.dirname(path)):

@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass, field
 from mailha.alerts import delivery
 from mailha.cluster import quorum
 from mailha.cluster.stonith import COROSYNC
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.site import watch_settings
@@ -55,10 +55,7 @@ def other_nodes(machine: Machine) -> list[str]:
     with contextlib.suppress(errors.Failed):
         if paired := peers.peers(machine):
             return [peer.node for peer in paired]
-    try:
-        nodes = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC))).nodes
-    except OSError:
-        return []
+    nodes = quorum.parse_partial(machine.files.edited_text(COROSYNC)).nodes
     local = own_name().partition(".")[0].lower()
     return [node for node in nodes if node.partition(".")[0].lower() != local]
 

@@ -32,10 +32,7 @@ def collect(machine: Machine, files: Iterable[str]) -> dict[str, float]:
     """
     expiries = {}
     for path in sorted({*files, MAIN_CF}):
-        try:
-            text = machine.files.read(path).decode("utf-8", "replace")
-        except OSError:
-            continue
+        text = machine.files.edited_text(path)
         for certificate in re.findall(r"/[^\s,]+", " ".join(_CERTIFICATE_LINE.findall(text))):
             if certificate in expiries or not machine.files.exists(certificate):
                 continue

@@ -19,7 +19,7 @@ from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, Passwords,
 from mailha.check.space import LOCAL_DIRECTORIES
 from mailha.cluster import boot, boot_order, disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, all_resources
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.flow import result
 from mailha.node import drbd, mounts, routes, space, systemd
 from mailha.node.disks import device_name, error_count
@@ -29,7 +29,6 @@ from mailha.products.catalog import PRODUCTS, in_cluster
 from mailha.products.cyrus import users as cyrus
 from mailha.products.postfix import block_lists
 from mailha.products.product import ManagedResource, Product
-from mailha.products.programs import TRUSTED_TABLE
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
 from mailha.site import address_files, boot_addresses, reach, service
@@ -105,10 +104,8 @@ def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
 def _run_collectors(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
     """Run each collector, record its error if it fails, and return the facts."""
     for part in parts:
-        try:
+        with errors.recorded_in(facts.unknown):
             part()
-        except (errors.MailhaError, OSError) as error:
-            facts.unknown.append(str(error))
     return facts
 
 
@@ -177,7 +174,7 @@ def _add_mirrors(machine: Machine, facts: Facts) -> None:
 def _fstab(machine: Machine) -> list[tuple[str, str]]:
     """Return the device and the line of each fstab entry that is mounted at boot."""
     entries = []
-    for line in read_text(machine, FSTAB).splitlines():
+    for line in machine.files.edited_text(FSTAB).splitlines():
         fields = line.partition("#")[0].split()
         if len(fields) >= 3 and fields[0].startswith(DEVICE_PREFIXES) and fields[2] != "swap" \
                 and fields[1] != "/" and "noauto" not in "".join(fields[3:4]).split(","):
@@ -248,12 +245,7 @@ def add_reach(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the paths to the site's ports, and the bans of nodes."""
     if mail := service.find(cib):
         facts.reach = reach.test(machine, mail, facts.node)
-    if machine.files.exists("/run/fail2ban/fail2ban.sock"):
-        text = read_text(machine, stonith.COROSYNC) + read_text(machine, TRUSTED_TABLE)
-        nodes = set(map(canonical, re.split(r"[\s/]", text))) - {""}
-        with contextlib.suppress(errors.Failed):        # before 0.11.2 there is no such command
-            bans = machine.children.run(["fail2ban-client", "banned"], timeout=TIMEOUT).stdout
-            facts.banned = sorted(address for address in nodes if f"'{address}'".encode() in bans)
+    facts.banned = reach.banned_nodes(machine)
 
 
 def _add_sources(machine: Machine, cib: Cib, facts: Facts) -> None:
@@ -306,7 +298,7 @@ def _add_users(machine: Machine, products: Iterable[Product], facts: Facts) -> N
             memberships[fields[0]] = []
             if fields[0] in with_fixed_id:
                 facts.users[fields[0]] = f"{fields[2]}:{fields[3]}"
-    for line in read_text(machine, "/etc/group").splitlines():
+    for line in machine.files.edited_text("/etc/group").splitlines():
         fields = line.split(":")
         for user in owners.intersection(fields[-1].split(",") if len(fields) == 4 else ()):
             memberships.setdefault(user, []).append(fields[0])
@@ -330,17 +322,9 @@ def _add_file_digests(machine: Machine, products: Iterable[Product], facts: Fact
                 facts.files[path] = f"{_digest(content, [])} {_digest(content, own_names)}"
 
 
-def read_text(machine: Machine, path: str) -> str:
-    """Return the contents of a file, or "" if it cannot be read."""
-    try:
-        return text_files.decode(machine.files.read(path))
-    except OSError:
-        return ""
-
-
 def _own_names(machine: Machine, node: str) -> list[str]:
     """Return this node's name and fixed addresses, which may legitimately differ in its files."""
-    corosync = read_text(machine, stonith.COROSYNC)
+    corosync = machine.files.edited_text(stonith.COROSYNC)
     for section in re.findall(r"\bnode\s*\{([^}]*)\}", corosync):
         values = dict(re.findall(r"^\s*(\w+):\s*(\S+)", section, re.MULTILINE))
         if values.get("name", "").lower() == node.lower():
@@ -377,11 +361,11 @@ def _add_logins(machine: Machine, cib: Cib | None, products: Iterable[Product],
 def _add_passwords(machine: Machine, cib: Cib | None, products: Iterable[Product],
                    facts: Facts) -> None:
     """Add a summary of the password file, if it is on a local disk instead of the mail disk."""
+    if cib is not None and site.has_site(cib):
+        return          # config-sync copies the file, and setup has set a fixed realm
     mail_disks = [resource.value("directory") for resource in disks.filesystems(cib)] if cib else []
     file = next(filter(None, (product.accounts(machine, TIMEOUT).sasldb for product in products)),
                 "")
-    if cib is not None and site.has_site(cib):
-        return          # config-sync copies the file, and setup has set a fixed realm
     if not file or any(file.startswith(f"{directory.rstrip('/')}/")
                        for directory in mail_disks if directory) \
             or not machine.files.exists(file):

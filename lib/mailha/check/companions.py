@@ -20,6 +20,7 @@ from mailha.findings.finding import WARNING, Finding
 from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS, in_cluster
+from mailha.products.postfix.listeners import SMTP_PORT
 
 ONE_NODE_FILE = "/etc/mailha/one-node"
 """The names of the companion services that are meant to run on one node only, one per line. `mailha
@@ -68,7 +69,6 @@ CRONTABS = ("/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron
 CRON_SCRIPT_DIRECTORIES = ("/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly",
                            "/etc/cron.monthly")
 
-SMTP_PORT = 25
 LOOPBACK = ("127.0.0.1", "::1")
 """The loopback addresses: only local programs can reach a service there."""
 
@@ -252,9 +252,5 @@ def _cron(machine: Machine) -> Iterator[tuple[str, CompanionFacts]]:
 
 def _lines(machine: Machine, path: str) -> list[str]:
     """Return the lines of a file, omitting blank lines and comments; [] if it cannot be read."""
-    try:
-        text = text_files.decode(machine.files.read(path))
-    except OSError:
-        return []
-    return [" ".join(line.split()) for line in text.splitlines()
+    return [" ".join(line.split()) for line in machine.files.edited_text(path).splitlines()
             if line.strip() and not line.lstrip().startswith("#")]

@@ -17,8 +17,7 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products import programs
 from mailha.products.postfix import instances, postqueue, queue_files
-
-QUEUE = "/var/spool/postfix"
+from mailha.products.postfix.agent import DEFAULT_QUEUE
 
 USUAL_WAIT = 60.0
 """A message may wait this many seconds for its first attempt."""
@@ -53,8 +52,8 @@ def collect(machine: Machine) -> WaitingMail | None:
 def _in_postfix(machine: Machine) -> Iterator[WaitingMail]:
     if (
         machine.files.exists(programs.STANDBY_POSTFIX_FILE)
-        and mounts.mount_of(machine, QUEUE).mount_point != QUEUE
-        and queue_files.count(machine.root + QUEUE, 1)
+        and mounts.mount_of(machine, DEFAULT_QUEUE).mount_point != DEFAULT_QUEUE
+        and queue_files.count(machine.root + DEFAULT_QUEUE, 1)
     ):
         queued, _ = postqueue.sample(machine, instances.read(machine, programs.STANDBY_POSTFIX))
         for mail in queued:

@@ -58,10 +58,8 @@ def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
     facts = Logins(source.saslauthd, sasldb=source.sasldb, realm=source.realm)
     if source.system:
         facts.users = _system_users(machine)
-        facts.numbers = {name: uid for name, _, uid, *_ in
-                         (line.split(":") for line in
-                          _text(machine, "/etc/passwd").splitlines() if line.count(":") > 2)
-                         if name in facts.users}
+        rows = [line.split(":") for line in machine.files.edited_text("/etc/passwd").splitlines()]
+        facts.numbers = {row[0]: row[2] for row in rows if len(row) > 3 and row[0] in facts.users}
     if source.saslauthd:
         facts.silent = not saslauthd.listens(machine, source.saslauthd)
         if cyrus.saslauthd_uses_system_users(machine):
@@ -151,13 +149,6 @@ def _changed_on_one_node(passwords: list[list[str]]) -> bool:
     return len({digest for digest, _ in passwords}) > 1 and len({day for _, day in passwords}) > 1
 
 
-def _text(machine: Machine, path: str) -> str:
-    try:
-        return machine.files.read(path).decode("utf-8", "replace")
-    except OSError:
-        return ""
-
-
 def _system_users(machine: Machine) -> dict[str, list[str]]:
     """Return the users with a password, each with a digest of the hash and its change date.
 
@@ -167,5 +158,5 @@ def _system_users(machine: Machine) -> dict[str, list[str]]:
     """
     return {fields[0]: [hashlib.sha256(fields[1].encode()).hexdigest()[:16], fields[2]]
             for fields in (line.split(":") for line in
-                           _text(machine, "/etc/shadow").splitlines())
+                           machine.files.edited_text("/etc/shadow").splitlines())
             if fields[0] != "root" and len(fields) > 2 and fields[1][:1] not in ("", "!", "*")}

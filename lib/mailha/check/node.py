@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, dataclass, field
-from typing import Any
 
 from mailha.check.companions import CompanionFacts
 from mailha.check.local_mail import WaitingMail
@@ -34,6 +33,8 @@ from mailha.products.product import MailboxState
 
 FORMAT = 1
 """The version of the JSON document. Keys are only added, never changed."""
+
+_SENT_BY_ALL_RELEASES = {"release", "disks", "units", "versions", "users", "files", "unknown"}
 
 UNKNOWN = "unknown"
 """The version reported for a product that did not answer in time. It never counts as a mismatch."""
@@ -180,61 +181,13 @@ class Facts:
 def parse(document: str) -> Facts:
     """Parse the facts sent by another node. Raises errors.Failed if the document is invalid."""
     try:
-        data: dict[str, Any] = json.loads(document)
-        passwords = data.get("passwords")
-        services = data.get("neighbours")        # 0.1.0 does not send it
-        return Facts(
-            node=str(data["node"]), time=float(data["time"]), release=str(data["release"]),
-            disks={name: Disk(**_known_fields(Disk, values))
-                   for name, values in data["disks"].items()},
-            units={name: [UnitFacts(**_known_fields(UnitFacts, values)) for values in units]
-                   for name, units in data["units"].items()},
-            versions=dict(data["versions"]), users=dict(data["users"]),
-            groups=dict(data.get("groups", {})), files=dict(data["files"]),
-            passwords=Passwords(**_known_fields(Passwords, passwords)) if passwords else None,
-            mirrors=dict(data.get("mirrors", {})), addresses=list(data.get("addresses", [])),
-            sources=list(data.get("sources", [])),
-            certificates=dict(data.get("certificates", {})),
-            block_lists=list(data.get("block_lists", [])),
-            neighbours=None if services is None else {
-                name: CompanionFacts(**_known_fields(CompanionFacts, values))
-                for name, values in services.items()},
-            waiting=documents.load(WaitingMail, data["waiting"]) if data.get("waiting") else None,
-            one_node=list(data.get("one_node", [])),
-            dangers=[[setting, why, remedy] for setting, why, remedy in data.get("dangers", [])],
-            mailboxes={name: MailboxState(**_known_fields(MailboxState, values))
-                       for name, values in data.get("mailboxes", {}).items()},
-            logins=Logins(**_known_fields(Logins, data.get("logins", {}))),
-            site=SiteFacts(**_known_fields(SiteFacts, data.get("site", {}))),
-            ports=PortFacts(**_known_fields(PortFacts, data.get("ports", {}))),
-            temporary_rules=list(data.get("temporary_rules", [])),
-            selinux=documents.load(SelinuxFacts, data.get("selinux", {})),
-            old_addresses=dict(data.get("old_addresses", {})),
-            boot_addresses=dict(data.get("boot_addresses", {})),
-            system=documents.load(SystemFacts, data.get("system", {})),
-            boot_cycle=list(data.get("boot_cycle", [])),
-            boot_delay=data.get("boot_delay"), has_timer=data.get("has_timer"),
-            probe=documents.load(ProbeResult, data["probe"]) if data.get("probe") else None,
-            space=[documents.load(Space, members) for members in data.get("space", [])],
-            own_space=[documents.load(Space, members) for members in data.get("own_space", [])],
-            watch=documents.load(WatchFacts, data.get("watch", {})),
-            sbd=documents.load(SbdFacts, data["sbd"]) if data.get("sbd") else None,
-            needs=documents.load(NeedsFacts, data["needs"]) if data.get("needs") else None,
-            sync=dict(data.get("sync", {})),
-            outdated={name: documents.load(Outdated, members)
-                      for name, members in data.get("outdated", {}).items()},
-            next_start=[documents.load(StartProblem, members)
-                        for members in data.get("next_start", [])],
-            reach=documents.load(Reach, data.get("reach", {})), banned=list(data.get("banned", [])),
-            unknown=list(data["unknown"]))
-    except (ValueError, TypeError, KeyError, AttributeError):
+        data = json.loads(document)
+        if not _SENT_BY_ALL_RELEASES.issubset(data):
+            raise ValueError
+        return documents.load(Facts, data)
+    except (ValueError, TypeError):
         raise errors.Failed("this is not the output of 'mailha check --facts'",
                             remedy="use the same release of mailha on all nodes") from None
-
-
-def _known_fields(kind: type[Any], data: dict[str, Any]) -> dict[str, Any]:
-    """Return the keys that this release knows. A later release may send more."""
-    return {name: value for name, value in data.items() if name in kind.__dataclass_fields__}
 
 
 def local_disks(cib: Cib) -> list[Resource]:

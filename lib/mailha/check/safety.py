@@ -12,7 +12,7 @@ from mailha.check import (addresses, cluster, config_sync, disks, fencing, firew
                           mailboxes, nodes, ports, power, reach, reboot, routed, selinux, services,
                           space, watchdog)
 from mailha.check.cluster import Situation
-from mailha.check.collecting import collect, collect_quickly, read_text
+from mailha.check.collecting import collect, collect_quickly
 from mailha.check.node import Facts, parse
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
 from mailha.cluster import cib as cibs
@@ -191,8 +191,8 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
     facts = collect_quickly(machine, cib, here) if quick \
         else collect(machine, cib, here, mailha.__version__)
     situation = Situation(here, cib, status, {here: facts},
-                          corosync=read_text(machine, stonith.COROSYNC),
-                          tested_devices=read_text(machine, TESTED_DEVICES),
+                          corosync=machine.files.edited_text(stonith.COROSYNC),
+                          tested_devices=machine.files.edited_text(TESTED_DEVICES),
                           routed=read_routed(machine, cib, status),
                           pause=monitor_pause.read(machine))
     try:
@@ -291,5 +291,5 @@ def _without_cluster(machine: Machine, supplied: list[Facts]) -> SafetyReport:
     if facts.sbd:
         findings += watchdog.find_unused_sbd(
             watchdog.stored_cib(machine), facts.node, facts.sbd,
-            quorum.parse_partial(read_text(machine, stonith.COROSYNC)).two_node)
+            quorum.parse_partial(machine.files.edited_text(stonith.COROSYNC)).two_node)
     return SafetyReport(facts.node, findings, list(all_facts)[1:], facts.unknown)

@@ -11,7 +11,6 @@ administrator has declared local to the machine.
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 from dataclasses import dataclass, field
 from typing import Iterator, Mapping
@@ -19,7 +18,7 @@ from typing import Iterator, Mapping
 from mailha.check import requirements
 from mailha.check.companions import BY_SETUP, started_by_agents
 from mailha.cluster.cib import Cib, all_resources
-from mailha.common.errors import MailhaError, join_names
+from mailha.common.errors import join_names, recorded_in
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
@@ -90,37 +89,29 @@ def collect(machine: Machine, cib: Cib, node: str, unknown: list[str]) -> SiteFa
         return SiteFacts()
     site = contents.read(machine)
     facts = SiteFacts(hashlib.sha256(site.to_json().encode()).hexdigest()[:16])
-    with _attempt(unknown):
+    with recorded_in(unknown):
         facts.unguarded = sorted(unit_guards.missing(machine, site))
         facts.late_files = sorted(originals.written_later(machine, site.mounts), key=_is_message,
                                   reverse=True)[:MAX_LATE_FILES]
-    with _attempt(unknown):
+    with recorded_in(unknown):
         facts.installed = pause.versions(machine, ["*"])
         both = [name if "." in name else f"{name}.service" for name in site.both]
         facts.both = {unit.name: unit.active not in ("inactive", "failed")
                       for unit in machine.systemd.units(both).values()}
     for requirement in requirements.TABLE:
-        with _attempt(unknown):
+        with recorded_in(unknown):
             facts.unmet[requirement.kind.name] = requirement.read(machine, site)
     if not records.is_active(machine, site.resource(SERVICES)):
-        with _attempt(unknown):
+        with recorded_in(unknown):
             _add_standby(machine, site, facts)
         return facts
     facts.of_system = [path for path in site.mounts if path in SYSTEM_DIRECTORIES]
     for row in programs.rows_for_site(site):
-        with _attempt(unknown):
+        with recorded_in(unknown):
             facts.unmet.update(settings.find_missing(machine, site, row))
-    with _attempt(unknown):
+    with recorded_in(unknown):
         _add_inventory(machine, cib, node, site, facts)
     return facts
-
-
-@contextlib.contextmanager
-def _attempt(unknown: list[str]) -> Iterator[None]:
-    try:
-        yield
-    except (MailhaError, OSError) as error:
-        unknown.append(str(error))
 
 
 def _add_standby(machine: Machine, site: Contents, facts: SiteFacts) -> None:

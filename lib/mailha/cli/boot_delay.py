@@ -7,7 +7,6 @@ import argparse
 
 from mailha.cluster import boot
 from mailha.cluster.stonith import COROSYNC
-from mailha.common import text_files
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 
@@ -31,11 +30,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Wait for the rest of the delay."""
-    try:
-        corosync = text_files.decode(machine.files.read(COROSYNC))
-    except OSError:
-        corosync = ""       # Corosync itself will report the unreadable file
-    seconds = boot.remaining_delay(machine, corosync)
+    seconds = boot.remaining_delay(machine, machine.files.edited_text(COROSYNC))
     if seconds:
         terminal.line(f"Corosync starts in {seconds:.0f} s: this node may just have been fenced.")
         machine.clock.sleep(seconds)

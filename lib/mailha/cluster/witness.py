@@ -70,10 +70,7 @@ def require_spare_vote(machine: Machine, action: str) -> None:
 
     action: the name of that operation, such as "a drill".
     """
-    try:
-        corosync = text_files.decode(machine.files.read(COROSYNC))
-    except OSError:
-        return
+    corosync = machine.files.edited_text(COROSYNC)
     if not quorum.parse_partial(corosync).device_votes:
         return
     votes = query_votes(machine, QUERY_TIMEOUT)

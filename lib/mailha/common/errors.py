@@ -15,6 +15,9 @@ The codes come from the OCF resource agent API 1.1. Choose a class by how Pacema
 
 from __future__ import annotations
 
+import contextlib
+from typing import Iterator
+
 SUCCESS = 0
 ERR_GENERIC = 1
 ERR_UNIMPLEMENTED = 3
@@ -120,3 +123,12 @@ def join_names(names: list[str]) -> str:
     if len(names) > 4:      # "and 1 more" would be no shorter than the fourth name
         return f"{', '.join(names[:3])} and {len(names) - 3} more"
     return " and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
+
+
+@contextlib.contextmanager
+def recorded_in(reasons: list[str]) -> Iterator[None]:
+    """Add the error of a block to a list, and continue after the block."""
+    try:
+        yield
+    except (MailhaError, OSError) as error:
+        reasons.append(str(error))

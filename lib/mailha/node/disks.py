@@ -380,7 +380,4 @@ def find_filesystem_errors(machine: Machine, name: str) -> str:
 
 def read_sys_file(machine: Machine, path: str) -> str:
     """Read a small file in /sys, without its final newline; "" if it is missing or unreadable."""
-    try:
-        return machine.files.read(path, 8192).decode("utf-8", "surrogateescape").rstrip("\n")
-    except OSError:
-        return ""
+    return machine.files.text(path, 8192).rstrip("\n")

@@ -14,7 +14,7 @@ import stat
 import struct
 from typing import Iterable
 
-from mailha.common import errors
+from mailha.common import errors, text_files
 from mailha.node import labels
 
 _REMEDIES = {errno.ENOSPC: "free space on that file system",
@@ -59,6 +59,17 @@ class Files:
             raise errors.Failed(f"{path} is larger than {limit} bytes",
                                 remedy="find out which program wrote it")
         return data
+
+    def text(self, path: str, limit: int = 1 << 20, *, ignored: type[OSError] = OSError) -> str:
+        """Like read(), but return the exact text, or "" after an ignored error."""
+        try:
+            return os.fsdecode(self.read(path, limit))
+        except ignored:
+            return ""
+
+    def edited_text(self, path: str) -> str:
+        """Like text(), for a file that any editor may have saved; see mailha.common.text_files."""
+        return text_files.decode(os.fsencode(self.text(path)))
 
     def write_atomic(self, path: str, data: bytes, mode: int = 0o644) -> None:
         """Replace the file atomically; see :func:`write_atomic`. Raises errors.Failed."""

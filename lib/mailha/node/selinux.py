@@ -88,7 +88,4 @@ def label_directory(machine: Machine, path: str, descriptor: int | None = None) 
 
 
 def _text(machine: Machine, path: str) -> str:
-    try:
-        return os.fsdecode(machine.files.read(path)).strip()
-    except FileNotFoundError:
-        return ""
+    return machine.files.text(path, ignored=FileNotFoundError).strip()

@@ -17,3 +17,6 @@ KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
 
 BACKUP_SUFFIX = ".before-mailha"
 """The suffix of a file or directory that setup has replaced."""
+
+MARKER = "# Made by 'mailha setup'"
+"""The start of a line in each file that setup has written, and may therefore remove."""

@@ -15,8 +15,7 @@ from typing import Iterable
 from mailha.cluster import watchdog
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-
-MARKER = "# Made by 'mailha setup'"
+from mailha.pair.paths import MARKER
 
 SOFTDOG = "softdog"
 SOFTDOG_FILE = "/etc/modules-load.d/mailha-softdog.conf"
@@ -69,14 +68,14 @@ def boot_problems(machine: Machine) -> dict[str, str]:
                 f"add the line '{driver}' to {DRIVER_FILE}"
             )
     kernel = _newest_kernel(machine) if needed else ""
-    if not kernel or kernel == _read(machine, RELEASE):
+    if not kernel or kernel == machine.files.text(RELEASE).strip():
         return problems
     for module, remedy in needed.items():
         command = ["modinfo", "-k", kernel, "-F", "version", module]
         result = machine.children.run(command, timeout=TIMEOUT, accept=(0, 1))
         # If DRBD 9 was not built for a kernel, modprobe takes the kernel's own DRBD 8.
         new = re.match(r"\d+", os.fsdecode(result.stdout))
-        old = re.match(r"\d+", _read(machine, f"/sys/module/{module}/version"))
+        old = re.match(r"\d+", machine.files.text(f"/sys/module/{module}/version"))
         if result.code != 0:
             problems[f"the kernel {kernel} has no module {module}"] = remedy
         elif module == "drbd" and new and old and new[0] != old[0]:
@@ -113,7 +112,7 @@ def _drivers_at_boot(machine: Machine) -> list[str]:
     """
     if listed := _listed_drivers(machine):
         return listed
-    if not any(MARKER in _read(machine, path) for path in watchdog.FILES):
+    if not any(MARKER in machine.files.text(path) for path in watchdog.FILES):
         return []
     suitable = _hardware_drivers(machine)
     return suitable if len(suitable) == 1 else []
@@ -122,7 +121,7 @@ def _drivers_at_boot(machine: Machine) -> list[str]:
 def _listed_drivers(machine: Machine) -> list[str]:
     """Return the watchdog drivers that setup has listed, or else those of the administrator."""
     name = re.compile(r"(?m)^\s*(\w[\w-]*)")
-    if own := name.findall(f"{_read(machine, SOFTDOG_FILE)}\n{_read(machine, DRIVER_FILE)}"):
+    if own := name.findall("\n".join(map(machine.files.text, (SOFTDOG_FILE, DRIVER_FILE)))):
         return own
     listed = name.findall(_read_directory(machine, os.path.dirname(DRIVER_FILE)).replace("-", "_"))
     drivers = {*_all_drivers(machine), "ipmi_watchdog"}
@@ -134,7 +133,7 @@ def _hardware_drivers(machine: Machine) -> list[str]:
     devices = []
     for bus in ("pci", "platform", "acpi", "amba"):
         for device in machine.files.names(f"/sys/bus/{bus}/devices"):
-            devices.append(_read(machine, f"/sys/bus/{bus}/devices/{device}/modalias"))
+            devices.append(machine.files.text(f"/sys/bus/{bus}/devices/{device}/modalias").strip())
     drivers, suitable = _all_drivers(machine) - _blacklist(machine, "/etc"), set()
     for pattern, module in re.findall(r"(?m)^alias (\S+) (\S+)", _index(machine, "alias")):
         if module in drivers and fnmatch.filter(devices, pattern):
@@ -171,16 +170,10 @@ def _version_key(kernel: str) -> list[tuple[int, str]]:
 
 
 def _index(machine: Machine, kind: str) -> str:
-    return _read(machine, f"/lib/modules/{_read(machine, RELEASE)}/modules.{kind}", 16 << 20)
+    kernel = machine.files.text(RELEASE).strip()
+    return machine.files.text(f"/lib/modules/{kernel}/modules.{kind}", 16 << 20)
 
 
 def _read_directory(machine: Machine, directory: str) -> str:
     names = fnmatch.filter(machine.files.names(directory), "*.conf")
-    return "\n".join(_read(machine, f"{directory}/{name}") for name in names)
-
-
-def _read(machine: Machine, path: str, limit: int = 1 << 20) -> str:
-    try:
-        return os.fsdecode(machine.files.read(path, limit)).strip()
-    except OSError:
-        return ""
+    return "\n".join(machine.files.text(f"{directory}/{name}") for name in names)

@@ -252,7 +252,4 @@ class PackageDatabase:
         return [record for record in os.fsdecode(output).split("\f") if record.strip()]
 
     def _text(self, path: str) -> str:
-        try:
-            return os.fsdecode(self._machine.files.read(path, MAX_SIZE))
-        except FileNotFoundError:
-            return ""
+        return self._machine.files.text(path, MAX_SIZE, ignored=FileNotFoundError)

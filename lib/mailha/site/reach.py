@@ -5,14 +5,17 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import re
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 from mailha.cluster import pacemaker
+from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical, describe, listens
+from mailha.products.programs import TRUSTED_TABLE
 from mailha.services import contents
 from mailha.site import address_move, closed_ports, observation, routed
 from mailha.site.address_agent import OUTSIDE_TEST
@@ -97,6 +100,19 @@ def _test_path(machine: Machine, path: PortPath) -> PortPath:
         return PortPath(path.address, path.port, has_worked=True)
     pause = PAUSES[min(path.failures, len(PAUSES) - 1)]
     return replace(path, failures=path.failures + 1, error=error, next_test=now + pause)
+
+
+def banned_nodes(machine: Machine) -> list[str]:
+    """Return the addresses of nodes that this node's fail2ban has banned."""
+    if not machine.files.exists("/run/fail2ban/fail2ban.sock"):
+        return []
+    try:
+        bans = machine.children.run(["fail2ban-client", "banned"], timeout=QUERY_TIMEOUT).stdout
+    except errors.Failed:  # before 0.11.2 there is no such command
+        return []
+    text = machine.files.edited_text(COROSYNC) + machine.files.edited_text(TRUSTED_TABLE)
+    nodes = set(map(canonical, re.split(r"[\s/]", text))) - {""}
+    return sorted(address for address in nodes if f"'{address}'".encode() in bans)
 
 
 def watch(machine: Machine, service: MailService, here: str) -> None:

@@ -14,7 +14,7 @@ from typing import Mapping, Sequence
 from mailha.common import errors
 from mailha.node.drbd import Mirror, parse
 from mailha.pair.node import NO_SUCH_PROGRAM, Node
-from mailha.pair.paths import DIRECTORY, MIRRORED
+from mailha.pair.paths import DIRECTORY, MARKER, MIRRORED
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
 from mailha.site.disks import DRBD_NOT_CONFIGURED
@@ -26,8 +26,6 @@ from mailha.steps.state import Uncommitted
 
 NAME = "mail"
 FILE = f"/etc/drbd.d/{NAME}.res"
-
-MARKER = "# Made by 'mailha setup'"
 
 PORT = 7788
 

@@ -125,10 +125,7 @@ def is_tested(machine: Machine, node: str, where: str = "") -> bool:
 
 def _tested(machine: Machine) -> set[str]:
     """Return the entries of the devices that have been tested."""
-    try:
-        return set(machine.files.read(TESTED_DEVICES).decode().splitlines())
-    except OSError:
-        return set()
+    return set(machine.files.text(TESTED_DEVICES).splitlines())
 
 
 def _start_power_on(host: Node, node_devices: Sequence[FencingDevice]) -> None:

@@ -256,20 +256,13 @@ def full_name(machine: Machine) -> str:
     if not machine.root:
         host_name = name
     else:
-        host_name = _read_text(machine, "/etc/hostname").strip().lower() or name
+        host_name = machine.files.text("/etc/hostname").strip().lower() or name
     if "." in host_name:
         return host_name
-    for line in _read_text(machine, "/etc/hosts").lower().splitlines():
+    for line in machine.files.text("/etc/hosts").lower().splitlines():
         names = line.partition("#")[0].split()[1:]
         if host_name in names:
             for alias in names:
                 if alias.startswith(host_name + "."):
                     return alias
     return ""
-
-
-def _read_text(machine: Machine, path: str) -> str:
-    try:
-        return machine.files.read(path).decode("utf-8", "surrogateescape")
-    except OSError:
-        return ""

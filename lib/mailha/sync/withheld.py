@@ -9,7 +9,6 @@ its own, so it works with a sender from any release.
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from typing import Collection
 
@@ -40,10 +39,7 @@ def record_addresses(machine: Machine, places: SyncPlaces,
 
 
 def _recorded_addresses(machine: Machine, places: SyncPlaces) -> set[str]:
-    try:
-        return set(os.fsdecode(machine.files.read(places.addresses)).split())
-    except OSError:
-        return set()
+    return set(machine.files.text(places.addresses).split())
 
 
 def identifying_files(machine: Machine, places: SyncPlaces, selection: Selection,

@@ -11,7 +11,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
-from mailha.pair.paths import BACKUP_SUFFIX, TESTED_DEVICES, WATCH_BEFORE
+from mailha.pair.paths import BACKUP_SUFFIX, MARKER, TESTED_DEVICES, WATCH_BEFORE
 from mailha.services.contents import FILE
 from mailha.site import watch_settings
 from mailha.site.devices import remove_secrets
@@ -20,9 +20,6 @@ from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
 from mailha.tasks.setup import move
 from mailha.tasks.setup.steps import ports, routed
-
-MARKER = "# Made by 'mailha setup'"
-"""The beginning of a file that setup has written."""
 
 TIMEOUT = corosync.STOP_TIMEOUT
 

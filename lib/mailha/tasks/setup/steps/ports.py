@@ -12,6 +12,7 @@ from mailha.node import firewall, routes
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import CommandFailed, Node
+from mailha.pair.paths import MARKER
 from mailha.pair.software import install_hint
 from mailha.products.bluemind.firewall import internal_ports
 from mailha.services import contents, records
@@ -159,6 +160,6 @@ def remove(machine: Machine) -> bool:
     closed_ports.unload(machine)
     if not machine.files.exists(closed_ports.FILE):
         return False
-    if machine.files.read(closed_ports.FILE).startswith(b"# Made by 'mailha setup'"):
+    if machine.files.read(closed_ports.FILE).startswith(MARKER.encode()):
         machine.files.remove(closed_ports.FILE)
     return True
