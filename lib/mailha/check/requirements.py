@@ -2,7 +2,7 @@
 """What setup establishes on each node, and what the node can verify alone.
 
 To add a requirement, give it a row in TABLE, a kind in findings/catalog.py, and its steps in
-tasks/setup/repair.py. A setting of a program needs only a Setting in products/programs.py.
+tasks/setup/repair.py. A setting of a program needs only a Setting in products/programs/.
 """
 
 from __future__ import annotations
