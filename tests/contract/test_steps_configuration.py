@@ -91,6 +91,9 @@ def test_settings_that_a_template_has_removed_are_found_and_restored(machines):
         assert alice.sh("grep -r . /etc/postfix /etc/imapd.conf") == before
         assert run(row.configure) == run(row.inspect) == ""
     assert alice.sh("postconf -h myhostname").startswith("carol.")
+    alice.sh("postconf -X myhostname")
+    run(f"myhostname=mail.example.com\n{programs.POSTFIX_NAME.configure}")
+    assert alice.sh("postconf -h myhostname") == "mail.example.com"
     assert alice.sh("postconf -Ph smtp/unix/smtp_bind_address6") == "fd00::7"
     alice.sh(f"rm {programs.TRUSTED_TABLE}")
     assert run(programs.POSTFIX.inspect).startswith("postfix-nodes ")

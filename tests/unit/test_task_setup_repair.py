@@ -48,9 +48,14 @@ def pair(monkeypatch):
     pair = serving_pair(recipient="")
     listed = pair.site.contents
     listed = listed._replace(guarded={**listed.guarded, "postfix.service": "postfix"})
+    listed = listed._replace(
+        units=[*listed.units, contents.SiteUnit("postfix.service", "", True, [])]
+    )
     monkeypatch.setattr(site_check, "_add_inventory", add_inventory)
     monkeypatch.setattr(site_check.units, "listeners", lambda machine: {})
-    monkeypatch.setattr(site_check.records, "is_active", lambda machine, _: machine is pair.alice)
+    monkeypatch.setattr(
+        site_check.records, "is_active", lambda machine, _: machine.name == pair.cluster.active
+    )
     for machine in (pair.alice, pair.bob):
         machine.add_unit("postfix.service")
         machine.write(contents.FILE, listed.to_json())
@@ -106,6 +111,18 @@ def test_resumed_setup_repairs_too(pair):
         public_key(pair.alice)
     assert "An earlier run of setup has not finished" in pair.run(SETUP).out
     assert ADJUSTED in pair.alice.read(MAIN_CF)
+
+
+@pytest.mark.parametrize("active", ["alice", "bob"])
+def test_lost_myhostname_is_not_replaced_by_the_name_of_a_node(pair, active):
+    if active == "bob":
+        assert pair.run("switchover --yes").code == 0
+    original = "myhostname = old\nmyhostname = mail.$mydomain\n#myhostname = other\n"
+    pair.alice.write(f"{MAIN_CF}.before-mailha", original)
+    pair.bob.write(f"{MAIN_CF}.before-mailha", "myhostname = bob\n")
+    getattr(pair, active).write(MAIN_CF, "biff = no\n")
+    assert pair.run(SETUP).code == 0
+    assert "myhostname = mail.$mydomain\n" in getattr(pair, active).read(MAIN_CF)
 
 
 def test_ignored_difference_is_not_repaired(pair):

@@ -29,6 +29,8 @@ def _read_all(machine, patterns):
 def configure(row, machine, command):
     for path in _read_all(machine, row.files):
         machine.execute("edit", path, "replace", ADJUSTED, ADJUSTED)
+    if row is programs.POSTFIX_NAME and (name := command.arguments[4]):
+        machine.execute("edit", "/etc/postfix/main.cf", "append", f"myhostname = {name}")
     if row is programs.POSTFIX:
         machine.write(programs.TRUSTED_TABLE, " ".join(command.arguments[:2]))
 

@@ -24,7 +24,9 @@ for directory in $(postconf -h config_directory multi_instance_directories | tr 
     [ "$value" ] || lacks "$directory/main.cf" myhostname
 done""",
             apply="""\
-postconf -c "${file%/*}" -e "$name = $(postconf -c "${file%/*}" -h $name | first_name)"
+value=$(postconf -c "${file%/*}" -h $name | first_name)
+[ "$file" != /etc/postfix/main.cf ] || value=${myhostname:-$value}
+postconf -c "${file%/*}" -e "$name = $value"
 """,
         )
     ],

@@ -6,13 +6,14 @@ from __future__ import annotations
 import enum
 from typing import NamedTuple, Sequence
 
-CONFIGURE_VARIABLES = "address=$1 nodes=$2 address6=${3:-} first=${4:-}\n"
+CONFIGURE_VARIABLES = "address=$1 nodes=$2 address6=${3:-} first=${4:-} myhostname=${5:-}\n"
 BIND_VARIABLES = "address=$1 address6=$2 nodes=\n"
 STANDBY_VARIABLES = "address=$1 origin=$2\n"
 """The first line of each kind of script, which names its arguments.
 
 nodes: the fixed IPv4 addresses of both nodes.
 first: when a setting is restored, the short name of the node on which the site began.
+myhostname: the value that its main.cf had before setup, if any.
 """
 
 FIRST_NAME = """\

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from typing import Sequence
 
 from mailha.node.machine import Machine
@@ -15,6 +16,7 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products import programs
+from mailha.products.postfix.settings import MAIN_CF
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.site import senders, settings
@@ -34,12 +36,13 @@ def fixed_addresses(pair: Pair) -> list[str]:
     return [address for address in addresses if address not in pair.site.ips]
 
 
-def configure(pair: Pair, rows: Sequence[Program], first: str = "") -> str:
+def configure(pair: Pair, rows: Sequence[Program], first: str = "", myhostname: str = "") -> str:
     """Apply the given rows of the program table on the active node; return their warnings.
 
-    first: see programs.CONFIGURE_VARIABLES.
+    first, myhostname: see programs.CONFIGURE_VARIABLES.
     """
-    arguments = (pair.site.ip, " ".join(fixed_addresses(pair)), pair.site.contents.address6, first)
+    nodes = " ".join(fixed_addresses(pair))
+    arguments = (pair.site.ip, nodes, pair.site.contents.address6, first, myhostname)
     warnings: list[str] = []
     if programs.POSTFIX in rows or programs.EXIM in rows:
         warnings += pair.active.call(senders.remarks_before_binding, sources=[pair.site.ip])
@@ -103,18 +106,20 @@ class RestoreSettings(Step):
         """Back up the files, change them, and reload."""
         rows = [programs.TABLE[position] for position in self.node.call(_incomplete_rows)]
         back_up(self.node, rows)
-        warnings = configure(self._pair, rows, self._first_node())
+        warnings = configure(self._pair, rows, *self._original_names())
         for script in dict.fromkeys(row.reload for row in rows if row.reload):
             self.node.script(script)
         return warnings
 
-    def _first_node(self) -> str:
-        """Return the short name of the node on which the site began; "" if that is unknown."""
+    def _original_names(self) -> tuple[str, str]:
+        """Return `first` and `myhostname` of programs.CONFIGURE_VARIABLES; "" if unknown."""
         running, site = Cluster(self.node).configuration(), self._pair.site
-        for name in site.nodes:
+        for node, name in zip(self._pair.nodes, (site.active, site.standby)):
             if running.by_id(f"{site.contents.group}_prefers_{name}") is not None:
-                return name.partition(".")[0]
-        return ""
+                original = node.read(MAIN_CF + BACKUP_SUFFIX) or ""
+                values = re.findall(r"(?m)^myhostname[ \t]*=[ \t]*(\S*)", original)
+                return name.partition(".")[0], values[-1] if values else ""
+        return "", ""
 
 
 def restore(node: Node) -> None:
