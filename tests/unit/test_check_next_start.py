@@ -42,6 +42,11 @@ ERRORS = {
         '2026/12/31 20:51:51 [emerg] 1213#1213: unknown directive "x" in /etc/nginx/nginx.conf:84',
         "/etc/nginx/nginx.conf:84",
     ),
+    "amavis": (
+        'String found where operator expected at /etc/amavis/a line 1, near ""a" "secret""\n'
+        'Error in config file "/etc/amavis/a": syntax error at /etc/amavis/a line 1, near "secret"',
+        "/etc/amavis/a, line 1",
+    ),
     "rspamd": (
         "cannot read servers definition\n"
         "failed to load config: ucl parser error: /etc/rspamd/rspamd.conf:68 object closed",
@@ -82,6 +87,14 @@ def test_test_has_the_program_the_file_and_the_user_of_the_unit():
     assert " ".join(machine.children.ran[-1].argv) == (
         "setpriv --reuid=dkim --regid=dkim --init-groups /opt/opendkim -n -x /opt/a.conf"
     )
+
+
+def test_amavis_gets_its_verb_last_and_so_starts_no_daemon():
+    start = ["/usr/sbin/amavisd-new", "-c", "/opt/a.conf"]
+    machine = machine_with_broken("amavis", commands=[[*start, "foreground"]])
+    machine.children.answer(start)
+    assert not collect(machine, "amavis")
+    assert machine.children.ran[-1].argv == [*start, "test-config"]
 
 
 @pytest.mark.parametrize("path, is_certain", [("/etc/opendkim.conf", True), ("/opt/a", False)])

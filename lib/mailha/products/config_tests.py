@@ -25,12 +25,14 @@ class ConfigTest(NamedTuple):
 
     option: names the configuration file, for both the service and the test.
     error: matches the line that reports a fatal error. A test can also fail for other reasons.
+    verb: a word that must follow the option.
     """
 
     title: str
     command: str
     option: str
     error: str
+    verb: str = ""
 
 
 _POSTFIX = ConfigTest("Postfix", "postconf -n", "-c", "fatal: ")
@@ -47,8 +49,9 @@ TESTS = {
     "nginx.service": ConfigTest("nginx", "nginx -t -q", "-c", r"\[emerg\]"),
     "apache2.service": ConfigTest("Apache", "apachectl -t", "-f", "Syntax error"),
     "rspamd.service": ConfigTest("Rspamd", "rspamadm configtest", "-c", "failed to load config"),
+    "amavis.service": ConfigTest("Amavis", "amavisd", "-c", "^Error in config file", "test-config"),
 }
-"""By unit. The slowest test is last, because all share one time limit."""
+"""By unit. The slowest tests are last, because all share one time limit."""
 
 _PLACE = re.compile(r"(?<![^\s\"'<(])(?:/[\w.@+-]+){2,}(?::\d+)?|\bline \d+")
 _OWN_SURROUNDINGS = re.compile(rb"(?m)^\s*(Environment|Root|Bind|Supplementary|\w+Credential)\w*=")
@@ -78,12 +81,12 @@ def run(machine: Machine, unit: Unit, timeout: float) -> None:
 def _command(test: ConfigTest, unit: Unit) -> list[str]:
     """Return the test for the program and the file that the unit names."""
     command, start = test.command.split(), unit.commands[0] if unit.commands else [""]
-    if os.path.basename(start[0]) == command[0]:
+    if os.path.basename(start[0]).removesuffix("-new") == command[0]:  # amavisd had that suffix
         command[0] = start[0]
     path = test.option and config_file_in_arguments(start, "", test.option)
     if path.startswith("/") and not start[0].endswith("sh"):  # a shell's -c names no file
         command += [test.option, path]
-    return command
+    return command + test.verb.split()
 
 
 def _runs_differently(machine: Machine, unit: Unit, option: str, tested: str) -> bool:
