@@ -10,6 +10,7 @@ sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
 disks, space, addresses             disks and floating addresses
 nodes, site, companions, postfix    differences between the nodes
 needs           interfaces, accounts and programs that the standby lacks
+requirements, standby               what setup has established, and a node has lost
 next_start      whether the running services could start again
 reach           ports that the standby can no longer reach
 config_sync     the present problems of config-sync

@@ -132,7 +132,8 @@ def _tcp(sockets: list[str]) -> list[str]:
 
 def _add_inventory(machine: Machine, cib: Cib, node: str, site: Contents, facts: SiteFacts) -> None:
     """Compare the active node with the site list. Raises errors.Failed."""
-    inventory = survey.collect(machine, **survey.existing_decisions(site, cib, node)).inventory
+    decisions = survey.existing_decisions(site, cib, node)
+    inventory = survey.collect(machine, only_inventory=True, **decisions).inventory
     facts.listed = [name.partition(":")[0] for name in site.packages]
     facts.plugins = inventory.plugins
     facts.sockets = {unit.name: _tcp(unit.listens) for unit in inventory.units

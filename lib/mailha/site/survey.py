@@ -113,10 +113,11 @@ def describe(machine: Machine, **arguments: Any) -> dict[str, Any]:
 
 def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = (),
             stays: Sequence[str] = (), both: Sequence[str] = (),
-            strict: bool = False) -> SiteSurvey:
+            strict: bool = False, only_inventory: bool = False) -> SiteSurvey:
     """Return the survey of this machine. Raises errors.Failed.
 
     strict: refuse settings with which a failover would lose mail.
+    only_inventory: do not assign the units to resources, for which systemd reads each unit file.
 
     The other arguments are the same as for inventory.collect().
     """
@@ -142,6 +143,8 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         system_users=bool(server and server.accounts(machine, TIMEOUT).system)
         or bool(title) and not server and not is_docker, with_docker=is_docker,
         of_server=server.prepares if server else ())
+    if only_inventory:
+        return SiteSurvey(site)
     names = {*site.related, *_unit_files(machine, chosen)}
     claimed = _claim(machine, chosen, names, site)
     # A product's other units need a guard too, even if they are not running.
