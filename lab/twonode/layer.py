@@ -124,10 +124,11 @@ def _build(suite: str, recipe: Recipe, base: Path, target: Path,
 
 
 def fetch(suite: str, names: Sequence[str], base: Path, apt: Path, packages: Path,
-          pockets: Sequence[str]) -> None:
+          pockets: Sequence[str], verb: str = "install") -> None:
     """Download packages, and the dependencies that the root `base` lacks, into `packages`.
 
     pockets: see aptsources.sources().
+    verb: "dist-upgrade" also downloads what takes `base` to that suite.
     apt: a scratch directory. Of the host's apt state, only the sources and fetch settings are used,
     and nothing is changed.
     """
@@ -154,7 +155,7 @@ def fetch(suite: str, names: Sequence[str], base: Path, apt: Path, packages: Pat
         }.items()))
     environment = {**os.environ, "APT_CONFIG": str(settings), "LC_ALL": "C"}
     _run(["apt-get", "--quiet=2", "update"], environment)
-    _run(["apt-get", "--quiet=2", "--yes", "--download-only", "install", *names],
+    _run(["apt-get", "--quiet=2", "--yes", "--download-only", verb, *names],
          environment)
 
 
