@@ -112,6 +112,10 @@ class Traffic:
         self.flows("after the fault")
         return self._sender.acknowledged_since(fault + 1)[0].when - fault
 
+    def rejections(self):
+        """Return the permanent errors that the sender has got."""
+        return [reason for _, reason in self._sender.refusals if re.search(r"\(5\d\d,", reason)]
+
     def require_all(self):
         """Stop sending, and assert that each acknowledged message can be read."""
         self._sender.finish(0)

@@ -440,7 +440,7 @@ def test_a_repaired_warning_does_not_come_back():
 
 def test_monitor_not_resumed_after_maintenance_is_reported():
     finding = about_resources("repaired-after-maintenance")["degraded"]
-    assert "has not been monitored since" in finding.found
+    assert "is degraded" in finding.found and "has not restarted its monitor" in finding.why
     assert finding.remedy == "crm_resource --cleanup -r imapd"
 
 

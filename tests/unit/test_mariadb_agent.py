@@ -14,7 +14,7 @@ from kopano_node import mysql_banner, mysql_refusal
 
 from mailha.agent import run
 from mailha.products.mariadb import agent as mariadb
-from mailha.services import data, updating
+from mailha.services import data, release, updating
 
 SOCKET = "/run/mysqld/mysqld.sock"
 TIMEOUTS = {"start": 900, "stop": 300, "monitor": 100}
@@ -37,6 +37,7 @@ class Node:
         self.unit = self.machine.systemd.add("mariadb.service", FakeUnit(program=self.server))
         self.parameters = {}
         self.machine.children.answer(["my_print_defaults"])
+        self.machine.children.answer(["mariadbd"], code=127)
         set_cluster_status(self.machine)
 
     def call(self, action, interval=0):
@@ -309,3 +310,42 @@ def test_refused_login_does_not_hide_the_settings(node):
     children.answer(["my_print_defaults"], stdout=b"--innodb_flush_log_at_trx_commit=2\n")
     code, reason = node.monitor()
     assert code == 190 and "a power cut loses" in reason
+
+
+@pytest.fixture
+def start_as(node, tmp_path):
+    """Return a function that starts a version of MariaDB on the same data."""
+    node.machine.children.answer(["my_print_defaults"], stdout=f"--datadir={tmp_path}\n".encode())
+    node.machine.files.put(f"{tmp_path}/mysql", b"")
+
+    def start(version):
+        assert node.call("stop")[0] == 0
+        node.machine.children.answer(["mariadbd"], stdout=f"x  Ver {version}-MariaDB".encode())
+        return node.call("start")
+
+    return start
+
+
+def test_old_release_does_not_open_converted_data(node, start_as, tmp_path):
+    for version in ("10.11.14", "10.11.6", "11.8.3"):
+        assert start_as(version) == (0, "")
+    code, reason = start_as("10.11.14")
+    assert code == 5 and "older than 11.8.3" in reason and not node.alive()
+    (tmp_path / release.RECORD_FILE_NAME).unlink()
+    assert start_as("10.11.14") == (0, "")
+
+
+def test_damaged_record_does_not_stop_the_mail(start_as, tmp_path):
+    (tmp_path / release.RECORD_FILE_NAME).write_text("?")
+    assert start_as("10.11.14") == (0, "")
+
+
+def test_old_release_may_recover_a_crash_that_the_new_one_has_refused(start_as, monkeypatch):
+    def refuse(launcher):
+        raise mariadb.errors.Failed("InnoDB: Upgrade after a crash is not supported.")
+
+    assert start_as("10.11.14") == (0, "")
+    with monkeypatch.context() as patch:
+        patch.setattr(mariadb.Launcher, "run", refuse)
+        assert start_as("11.8.3")[0] == 1
+    assert start_as("10.11.14") == (0, "")

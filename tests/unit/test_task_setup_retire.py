@@ -95,3 +95,15 @@ def test_removal_of_the_package_does_not_let_the_site_start_on_the_standby():
     pair = adopted()
     assert pair.run("removal --force", on="bob").code == 0
     assert not pair.bob.read(guards.path_of(SERVICE)) and not starts_on_standby(pair)
+
+
+@pytest.mark.parametrize("wanted_by", ["", "postgresql.service"])
+def test_stopped_instance_of_a_template_is_retired_unless_it_is_wanted(wanted_by):
+    pair, name = adopted(), "postgresql@15-main.service"
+    add_service(pair.alice, name)
+    assert pair.run(SETUP).code == 0 and name in pair.bob.read(contents.FILE)
+    pair.alice.inventory.units.pop()
+    pair.alice.execute("systemctl", "stop", name)
+    pair.alice.relations[name] = {"WantedBy": wanted_by}
+    assert pair.run(SETUP).code == 0
+    assert (name in pair.bob.read(contents.FILE)) == bool(wanted_by)

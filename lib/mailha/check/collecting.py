@@ -31,6 +31,7 @@ from mailha.products.postfix import block_lists
 from mailha.products.product import ManagedResource, Product
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
+from mailha.services.release import read as read_last_run
 from mailha.site import address_files, boot_addresses, reach, service
 from mailha.site.watch_settings import LINK
 from mailha.sync.cluster import addresses as floating_addresses
@@ -78,6 +79,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                   lambda: _add_units(machine, cluster, facts),
                   lambda: (_add_site if site.has_site(cluster) else _add_companions)(
                       machine, cluster, facts),
+                  lambda: _add_last_run(machine, cluster, facts),
                   lambda: _add_needs(machine, cluster, facts),
                   lambda: _add_next_start(machine, cluster, facts),
                   lambda: add_reach(machine, cluster, facts),
@@ -284,6 +286,18 @@ def _add_versions(machine: Machine, products: Iterable[Product], facts: Facts) -
         except (errors.MailhaError, OSError) as error:
             facts.versions[product.name] = UNKNOWN
             facts.unknown.append(str(error))
+
+
+def _add_last_run(machine: Machine, cib: Cib, facts: Facts) -> None:
+    products = in_cluster(cib)
+    for resource in all_resources(cib):
+        name = resource.identifier
+        if name in products and records.is_active(machine, name):
+            managed = ManagedResource(name, products[name], cib, resource)
+            with contextlib.suppress(errors.MailhaError):       # the monitors report the disk
+                for directory in products[name].data_directories(machine, managed):
+                    if record := read_last_run(machine, directory, 1.0):
+                        facts.last_run[products[name].name] = str(record.version)
 
 
 def _add_users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:

@@ -94,6 +94,7 @@ class Facts:
 
     disks, units: by resource.
     versions: the installed version of each product, by name.
+    last_run: the version that the data records, for each product that runs here.
     users: the "uid:gid" of each user who owns data, by name.
     groups: the groups of each user.
     files: two digests for each path, one with this node's names left in and one with them masked.
@@ -166,6 +167,7 @@ class Facts:
     next_start: list[StartProblem] = field(default_factory=list)
     reach: Reach = field(default_factory=Reach)
     banned: list[str] = field(default_factory=list)
+    last_run: dict[str, str] = field(default_factory=dict)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:

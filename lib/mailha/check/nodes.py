@@ -8,12 +8,14 @@ import shlex
 from typing import Callable, Iterable, Iterator, Mapping
 
 from mailha.check import (block_lists, certificates, companions, flow, local_mail, logins,
-                          next_start, postfix, settings, site, space, standby, watch_settings)
+                          next_start, postfix, releases, settings, site, space, standby,
+                          watch_settings)
 from mailha.check.cluster import Situation
 from mailha.check.needs import facts as needs
 from mailha.check.node import UNKNOWN, Facts
 from mailha.cluster.cib import all_resources
 from mailha.cluster.stonith import COROSYNC
+from mailha.cluster.update_labels import RELEASE_COMMAND, RELEASE_MANUAL, pinned_node
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
@@ -21,8 +23,6 @@ from mailha.products.catalog import MAIL_SERVERS, mail_servers
 from mailha.sync.node_identity import EDITORS
 
 SAME_RELEASE = "install the same release, first on the standby"
-
-RUNBOOKS = "/usr/share/doc/mailha/docs/runbooks.md"
 
 _ACCOUNT_FILES = {catalog.USER_MISSING: "/etc/passwd", catalog.USER_PASSWORD: "/etc/shadow",
                   catalog.GROUPS_DIFFER: "/etc/group"}
@@ -36,6 +36,7 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
 
     answer_times: the time on this node's clock when each other node reported its own time.
     """
+    yield from releases.find_old_software(situation, _how_to_update(situation))
     yield from differences(situation.facts, _how_to_update(situation))
     yield from site.find_problems({node: facts.site for node, facts in situation.facts.items()})
     if situation.is_pair:
@@ -98,9 +99,11 @@ def _how_to_update(situation: Situation) -> str:
     """Return the remedy for different versions."""
     if not (situation.is_pair and situation.service):
         return SAME_RELEASE
+    if pinned_node(situation.cib):
+        return RELEASE_COMMAND
     if situation.service.title == BLUEMIND.name:
         return "follow 'Updating BlueMind' in 'man mailha-bluemind'"
-    return f"mailha update; for a new release or distribution see {RUNBOOKS}"
+    return f"mailha update; for a new release or distribution see {RELEASE_MANUAL}"
 
 
 def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -> Iterator[Finding]:
@@ -108,10 +111,10 @@ def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -
 
     update_remedy: the remedy for different versions.
     """
-    yield from _differing(facts, catalog.VERSION_DIFFERS, lambda node_facts: node_facts.versions,
-                          "is {} on {}",
-                          "An older release cannot open data written by a newer one.",
-                          update_remedy)
+    versions = list(_differing(
+        facts, catalog.VERSION_DIFFERS, lambda node_facts: node_facts.versions, "is {} on {}",
+        "An older release cannot open data written by a newer one.", update_remedy))
+    yield from versions
     yield from _differing(facts, catalog.USER_DIFFERS, lambda node_facts: node_facts.users,
                           "has uid:gid {} on {}",
                           "On the other node, the files on the mail disk belong to a different "
@@ -131,7 +134,7 @@ def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -
                     f"{node}", "After a failover, a service may be unable to open the socket or "
                     "files of another service, so mail or logins are refused.",
                     shlex.join(["usermod", "-aG", ",".join(missing), user]), node)
-    yield from _differing_files(facts)
+    yield from _differing_files(facts, update_remedy if versions else "")
     yield from _local_passwords(facts)
     yield from certificates.find_problems({node: node_facts.certificates
                                            for node, node_facts in facts.items()},
@@ -161,7 +164,7 @@ def _differing(facts: Mapping[str, Facts], kind: catalog.Kind,
             yield Finding(kind, WARNING, f"{name} {text}", why, remedy)
 
 
-def _differing_files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
+def _differing_files(facts: Mapping[str, Facts], update_remedy: str) -> Iterator[Finding]:
     """Yield the files that differ both with the nodes' own names masked and with them left in."""
     paths = {path for node_facts in facts.values() for path in node_facts.files}
     paths -= _newer_on_standby(facts)
@@ -182,7 +185,8 @@ def _differing_files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
                       f"{', '.join(differing)} {'differs' if len(differing) == 1 else 'differ'} "
                       f"between {nodes}",
                       "After a failover the mail server has different settings, "
-                      "or does not start.", "copy them from the active node; config-sync does not "
+                      "or does not start.", update_remedy     # each release needs its own files
+                      or "copy them from the active node; config-sync does not "
                       "copy a file that contains a node's name or address: see "
                       "'mailha sync status'")
 

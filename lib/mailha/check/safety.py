@@ -17,6 +17,7 @@ from mailha.check.node import Facts, parse
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
 from mailha.cluster import cib as cibs
 from mailha.cluster.cib import Cib, CibUnreadable, read
+from mailha.cluster.update_labels import REJOIN_REMEDY
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, LEVELS, Finding
@@ -25,6 +26,7 @@ from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.pair.paths import TESTED_DEVICES
 from mailha.products.catalog import mail_servers
+from mailha.services import managers
 from mailha.site import monitor_pause
 from mailha.site.routed import read as read_routed
 from mailha.sync import link, peers, ssh
@@ -172,6 +174,10 @@ def no_cluster(machine: Machine, node: str) -> Finding:
                        "Its services keep running, but are not monitored, and no node takes over.",
                        "when the other node is up: systemctl start corosync (without the other "
                        "node, Pacemaker has no quorum and stops the services)", node)
+    if "is incompatible with DC" in "".join(managers.journal_lines(machine, PACEMAKER, 0)):
+        return Finding(catalog.NO_CLUSTER, CRITICAL,
+                       f"Pacemaker has stopped on {node}, because the other node has a newer one",
+                       "This node cannot join the cluster.", REJOIN_REMEDY, node)
     return Finding(catalog.NO_CLUSTER, CRITICAL, f"Pacemaker is not running on {node}",
                    "This node is not monitoring the mail service, and cannot take over.",
                    "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)

@@ -8,7 +8,7 @@ import shlex
 from typing import Iterator
 from xml.etree.ElementTree import Element
 
-from mailha.check import maintenance, outages, watchdog
+from mailha.check import maintenance, outages, releases, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.cluster import update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
@@ -40,6 +40,7 @@ _BAN_PREFIX, _PREFER_PREFIX = "cli-ban-", "cli-prefer-"
 def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield findings about resources, units, constraints and the cluster itself."""
     yield from _nodes(situation)
+    yield from releases.find_problems(situation)
     yield from maintenance.find_problems(situation)
     yield from _resources(situation)
     yield from _old_configuration(situation)
@@ -100,6 +101,8 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
 def _bring_back(situation: Situation, node: str) -> str:
     """Return what to do on a node that is not online."""
     remedy = "power it on; if it is on: systemctl start corosync pacemaker"
+    if update_labels.pinned_node(situation.cib):
+        return f"{remedy}; an older Pacemaker cannot join: {update_labels.REJOIN_REMEDY}"
     if not (situation.is_pair and situation.service and situation.service.node(situation.status)):
         return remedy
     if node in situation.status.lost:       # until it is fenced, no failed service is restarted
@@ -237,9 +240,9 @@ def _degraded(resource: Resource, failure: Failure) -> Finding:
     cleanup = f"crm_resource --cleanup -r {failure.resource}"
     if not failure.is_monitored:
         return Finding(kind, WARNING,
-                       f"{subject} has not been monitored since it became degraded{detail}",
-                       "Pacemaker does not restart this monitor after maintenance, so a failure "
-                       "would go unnoticed.", cleanup, resource=failure.resource)
+                       f"{subject} is degraded{detail}",
+                       "If it was in maintenance since then, Pacemaker has not restarted its "
+                       "monitor, and a failure would go unnoticed.", cleanup, resource=failure.resource)
     why = "The next failover may fail." if resource.agent in _ONLY_FOR_FAILOVER \
         else "Users may get no mail, and Pacemaker does nothing about it."
     if failure.since:       # Pacemaker keeps the first reason until the exit code changes

@@ -153,6 +153,11 @@ def _add_inventory(machine: Machine, cib: Cib, node: str, site: Contents, facts:
     absent = started.intersection(site.guarded) - {unit.name for unit in inventory.units}
     facts.gone = [name for name, unit in machine.systemd.units(sorted(absent)).items()
                   if unit.load != "loaded"]
+    for instance in site.units:
+        if "@" in instance.name and instance.name in absent.difference(facts.gone):
+            [properties] = units.show(machine, [instance.name], "ActiveState,WantedBy")
+            if units.is_dropped_instance(instance, properties):
+                facts.gone.append(instance.name)
     facts.units += [name for name in inventory.both
                     if not {name, name.removesuffix(".service")}.intersection(site.both)]
     # A job's directory may be local on purpose, so it is only worth a note.

@@ -53,6 +53,7 @@ MODULES = {
     "ports": "mailha.tasks.setup.steps.ports",
     "program_settings": "mailha.tasks.setup.steps.program_settings",
     "queue_mounts": "mailha.steps.queue_mounts",
+    "release": "mailha.tasks.update.release_checks",
     "renumbering": "mailha.steps.renumbering",
     "replace": "mailha.tasks.replace.plan",
     "returning": "mailha.tasks.setup.steps.returning",

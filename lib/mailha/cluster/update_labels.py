@@ -15,6 +15,16 @@ PAUSE_REASON = "mailha update has not ended"
 REMEDY = "mailha update"
 """The command that removes both changes."""
 
+RELEASE_COMMAND = "mailha update --release"
+RELEASE_MANUAL = "/usr/share/doc/mailha/docs/next-debian.md"
+REJOIN_REMEDY = f"follow 'If the old node restarts' in {RELEASE_MANUAL}"
+
+RELEASE_PIN = "mailha-release"
+"""The constraint that keeps the site on one node during an upgrade to a new release."""
+
+KNOWN_USERS = "/var/lib/mailha/release-users.json"
+"""Exists on the upgraded node until the new release has found these users."""
+
 
 def standby_attribute_id(node: str) -> str:
     """Return the id of the "standby" attribute when it is set by an update."""
@@ -25,3 +35,9 @@ def is_taken_out(configuration: Cib, node: str) -> bool:
     """Return True if an update has taken a node out of service."""
     nvpair = configuration.by_id(standby_attribute_id(node))
     return nvpair is not None and nvpair.get("value") == "on"
+
+
+def pinned_node(configuration: Cib) -> str:
+    """Return the node that RELEASE_PIN allows; "" if no such upgrade is under way."""
+    expression = configuration.by_id(f"{RELEASE_PIN}-test")
+    return "" if expression is None else expression.get("value", "")

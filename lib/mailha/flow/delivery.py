@@ -57,6 +57,17 @@ def recipients(
     return list(accepted.values())
 
 
+@remote("delivery.refused")
+def refused(machine: Machine, address: str, candidates: Sequence[str]) -> list[str]:
+    """Return those recipients that the running site does not accept. Nothing is sent."""
+    try:
+        with _connect(address) as client:
+            client.mail("")
+            return [name for name in candidates if not client.rcpt(name).startswith("250")]
+    except OSError:
+        return list(candidates)
+
+
 @remote("delivery.send_test")
 def send_test(
     machine: Machine,

@@ -240,7 +240,7 @@ class Product:
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
         """Return the possible data directories of a resource; none or several if uncertain."""
-        return resource.possible("data_dir")
+        return resource.possible("data_dir") if self.has("data_dir") else []
 
     def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
                    resource: ManagedResource) -> dict[str, Unit]:

@@ -10,6 +10,7 @@ from typing import Iterable, Iterator, Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.services.contents import SERVICES, SiteUnit
 from mailha.site.packages import SITE, PackageDatabase, kind_of
 
 TIMEOUT = 30.0
@@ -191,6 +192,15 @@ def related(machine: Machine, database: PackageDatabase,
                 and database.packages[owners[0]].source in sources
                 and not os.path.islink(machine.root + path)}
     return packaged.union(*({unit.name, *unit.triggers} for unit in units))
+
+
+def is_dropped_instance(unit: SiteUnit, properties: Mapping[str, str]) -> bool:
+    """Return True for a daemon such as postgresql@15-main that is neither running nor wanted.
+
+    systemd loads any instance while its template exists. properties: ActiveState and WantedBy.
+    """
+    return "@" in unit.name and unit.daemon and unit.part == SERVICES \
+        and properties["ActiveState"] == "inactive" and not properties.get("WantedBy")
 
 
 def _socket_listeners(properties: Mapping[str, str]) -> list[str]:

@@ -213,7 +213,7 @@ def connected_servers(machine: Machine, prefix: Sequence[str] = ()) -> set[str]:
 
 
 @remote("configuration.selected")
-def _selected(machine: Machine, listed: str) -> list[str]:
+def selected_paths(machine: Machine, listed: str) -> list[str]:
     """Return the paths that are copied."""
     scan = Scanner(machine, _select(machine, listed)).scan()
     large = [path for path, reason in scan.left_out.items() if reason.endswith("MiB")]
@@ -314,7 +314,7 @@ def copy(pair: Pair, site: Contents) -> str:
 def _copy_files(pair: Pair, site: Contents, own: dict[str, str]) -> None:
     """Copy all files but the standby's own. The files that they replace go to OVERWRITTEN."""
     active, standby, listed = pair.active, pair.standby, site.to_json()
-    selected = active.call(_selected, listed=listed, timeout=SCAN_TIMEOUT)
+    selected = active.call(selected_paths, listed=listed, timeout=SCAN_TIMEOUT)
     suffix = _prepare_backup(standby)
     kept = {*own, *selection.ancestors(own)}
     # rsync still copies the attributes of a directory in which it has a file to copy.

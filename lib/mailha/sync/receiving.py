@@ -279,7 +279,7 @@ def _admit(machine: Machine, places: SyncPlaces, request: SyncRequest) -> None:
         raise Refused(f"packages differ between {request.node} and {node}: {shown}",
                       code="packages",
                       remedy="install the same versions on both nodes; in a mail pair: "
-                             "'mailha update'")
+                             "'mailha update', with --release for a new Debian")
 
 
 def remove_abandoned_staging(machine: Machine, places: SyncPlaces) -> None:

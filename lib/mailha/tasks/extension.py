@@ -19,6 +19,7 @@ from mailha.site import survey, unstarted
 from mailha.site.inventory import is_named
 from mailha.site.model import Pair, Site
 from mailha.site.survey import SiteSurvey
+from mailha.site.units import is_dropped_instance
 from mailha.steps.units import properties
 
 
@@ -163,8 +164,12 @@ def _keep_existing_units(
 def _gone_units(node: Node, before: Contents, new_contents: Contents) -> set[str]:
     """Return the units that are removed or masked, with the sockets and timers that start them."""
     listed = {unit.name for unit in before.units}
-    states = properties(node, sorted({*listed, *before.guarded}), "LoadState", "Triggers")
+    wanted = ("LoadState", "Triggers", "ActiveState", "WantedBy")
+    states = properties(node, sorted({*listed, *before.guarded}), *wanted)
     absent = {name for name in states if states[name]["LoadState"] in ("not-found", "masked")}
+    absent.update(
+        unit.name for unit in before.units if is_dropped_instance(unit, states[unit.name])
+    )
     # An unused unit keeps its guard while its package is a part of the site.
     gone = {name for name in absent if name in listed or name not in new_contents.guarded}
     for name, values in states.items():

@@ -17,6 +17,9 @@ from mailha.status.gather import View
 from mailha.steps.placement import pending_switchover
 from mailha.steps.switchover import CONFIG_SYNC
 
+TOO_OLD = "too old"
+"""Only an update ignores a release that cannot start; '--ignore version-differs' does not."""
+
 
 def read_view(machine: Machine) -> View:
     """Return this node's view of the cluster. Raises errors.Failed if no cluster is running."""
@@ -110,7 +113,7 @@ def objection(
     for finding in ready.maintenance if target == view.active else ready.switchover:
         is_sync = finding.kind in (catalog.SYNC_DEGRADED, catalog.SYNC_OVERWRITTEN)
         name = CONFIG_SYNC if is_sync else finding.check
-        if name not in ignored:
+        if (TOO_OLD if finding.kind is catalog.VERSION_TOO_OLD else name) not in ignored:
             place = finding.node and f"on {finding.node}: "
             override = "" if rules_out_takeover(finding) else f" (or --ignore {name})"
             return errors.Failed(finding.found, remedy=place + finding.remedy + override)

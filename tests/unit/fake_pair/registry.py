@@ -85,7 +85,7 @@ def replaces(target):
 def on(*event):
     """Register a listener for one of these events.
 
-    on("new"), on("boot"), on("power off"): function(machine)
+    on("new"), on("boot"), on("power off"), on("full upgrade"): function(machine)
     on("serving pair"): function(machine, site), before the cluster of serving_pair() starts
     on("start", UNIT), on("stop", UNIT): function(machine)
     on("start", AGENT), on("stop", AGENT): function(machine, resource)

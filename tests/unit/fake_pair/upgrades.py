@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from fake_pair.registry import on, program, script
+from fake_pair.registry import notify, on, program, script
 
 from mailha.sync.pause import Pause
 from mailha.sync.settings import SyncPlaces
@@ -48,17 +48,26 @@ def list_packages(machine, command):
 
 
 @program("apt-get", "-o", "APT::Update::Error-Mode=any", "update")
-@program("apt-cache", "policy", "base-files")
 @program("mailha", "update", "--help")
 def succeed(machine, command):
     return 0
+
+
+@program("apt-cache", "policy", "base-files")
+def policy(machine, command):
+    return f"Candidate: {machine.apt.offered.get('base-files')}\n"
+
+
+def _removed(machine, command):
+    apt = machine.apt
+    return sorted(apt.installed.keys() - apt.offered.keys()) if command.has("dist-upgrade") else []
 
 
 def _requested(machine, command):
     offered = {}
     for name, version in machine.apt.offered.items():
         is_new = machine.apt.installed[name] != version
-        if command.has(f"{name}={version}") or (command.has("upgrade") and is_new):
+        if command.has(f"{name}={version}") or (command.has("upgrade", "dist-upgrade") and is_new):
             offered[name] = version
     return offered
 
@@ -67,7 +76,8 @@ def _requested(machine, command):
 def simulate(machine, command):
     assert command.has("--simulate", "--download-only")
     versions = _requested(machine, command)
-    return "".join(f"Inst {name} ({version} Debian)\n" for name, version in versions.items())
+    lines = [f"Inst {name} ({version} Debian)\n" for name, version in versions.items()]
+    return "".join(lines + [f"Remv {name} [1]\n" for name in _removed(machine, command)])
 
 
 @script(installing._INSTALL)
@@ -84,6 +94,10 @@ def install(machine, command):
         if name in apt.failing_on_standby and role != "active":
             apt.unconfigured.add(name)
             machine.write(installing.LOG, f"dpkg: error processing package {name}\n")
+    for name in _removed(machine, command):
+        del apt.installed[name]
+    if command.has("dist-upgrade"):
+        notify(("full upgrade",), machine)
     return not apt.unconfigured
 
 

@@ -19,7 +19,7 @@ from mailha.common import errors
 from mailha.node.cgroups import default_path
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
-from mailha.products.mariadb import database, durability
+from mailha.products.mariadb import database, durability, release
 from mailha.products.mariadb.database import DatabaseAddress
 from mailha.products.mariadb.durability import Danger
 from mailha.services import data, disk_hang, health, managers, records, silence, updating
@@ -78,6 +78,8 @@ def _start(call: Call, machine: Machine) -> None:
         manager = SystemdManager(machine, group)
         begin = machine.clock.wall()
         manager.prepare(call.time_left() / 4)
+        # An instance of the template has settings of its own, so its directory is unknown.
+        replaced = None if "@" in unit.name else release.check_and_record(call, machine)
         try:
             Launcher(machine, group, manager, deadline=deadline, log=call.log,
                      explain=lambda service: _first_error(machine, service.unit, begin),
@@ -87,6 +89,10 @@ def _start(call: Call, machine: Machine) -> None:
             if state.phase != STARTING or not state.processes:
                 raise
             call.log.warning(f"{error.reason}; startup continues in the background")
+        except errors.MailhaError as error:
+            if replaced and release.REFUSES_CRASHED_DATA in str(error):
+                release.retract(call, machine, replaced)
+            raise
     finally:
         lock.release()
 
@@ -94,8 +100,7 @@ def _start(call: Call, machine: Machine) -> None:
 def _full_disk(call: Call, machine: Machine) -> errors.Degraded | None:
     """Return an error if the data disk is full, or None if it is not or that is unknown."""
     try:
-        directory = durability.read_configured_settings(machine).get(
-            "datadir", durability.DEFAULT_DATADIR)
+        directory = release.data_directory(machine)
     except errors.Failed:
         return None
     return data.find_full_or_warn(call, machine, [directory])
@@ -294,6 +299,9 @@ start returns when the unit is ready. It never interrupts InnoDB's crash recover
 longer than the timeout, start succeeds, and monitor reports "degraded" (190) until the server is
 ready. If the server cannot start because its disk is full, start retries as soon as there is free
 space, within the timeout.
+
+start records MariaDB's release, such as 11.8, in the file .mailha-last-run in the data directory.
+It refuses to start an older release. Without that file, any release may start.
 
 monitor reads the banner on the local socket. A refusal, such as "Too many connections", is
 "degraded" (190), and causes no restart. An unresponsive server is "degraded", and fails after five

@@ -12,7 +12,7 @@ from mailha.node import paths
 from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.products.mariadb import database, durability
+from mailha.products.mariadb import database, durability, release
 from mailha.products.mariadb.agent import AGENT, SERVICE
 from mailha.products.mariadb.durability import Danger
 from mailha.products.product import ManagedResource, Product
@@ -31,6 +31,10 @@ class MariadbProduct(Product):
         """Return the unit that the 'unit' parameter specifies."""
         unit = f"{resource.possible('unit')[0].removesuffix('.service')}.service"
         return {self.version_service: machine.systemd.units([unit], timeout=timeout)[unit]}
+
+    def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
+        """Return the directory that its settings name."""
+        return [release.data_directory(machine)]
 
     def databases(self, machine: Machine) -> list[str]:
         """Return the directories that hold the data and the logs that the data depends on.

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 from typing import Collection, Iterable, Sequence
 
-from mailha.cluster.cib import Resource
+from mailha.cluster.cib import Cib, Resource
+from mailha.cluster.update_labels import KNOWN_USERS, RELEASE_COMMAND
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
@@ -34,6 +35,12 @@ class PostfixProduct(Product):
         """Return the unit that runs Postfix itself."""
         units = machine.systemd.units([INSTANCE, PLAIN], timeout=timeout)
         return {AGENT.name: units[unit_name(units)]}
+
+    def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
+        """Return soft_bounce if an upgrade has left it on."""
+        if not machine.files.exists(KNOWN_USERS):
+            return []
+        return [("soft_bounce = yes", "no sender learns of a wrong address", RELEASE_COMMAND)]
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:

@@ -98,14 +98,15 @@ def _explain_upgrade(terminal: Terminal, resource: ManagedResource, installed: V
                  + f" next start of '{resource.name}' on this node upgrades the database. After "
                    "that, no node can go back to the older release.")
     terminal.items([
-        (" 1.", "Make a backup of the database and of the data directory now, with 'mailha backup' "
-                "on the active node."),
+        (" 1.", "Make a backup of the database and of the data directory now, with 'mailha backup "
+                "-- PROGRAM' on the active node."),
         (" 2.", f"Install {installed} on the other nodes as well. With their current version they "
                 "can no longer take over."),
         (" 3.", "If a start was refused here, let the cluster try again:")])
     terminal.line(f"     crm_resource --cleanup -r {without_instance(resource.name)}")
     terminal.items([(" 4.", "If the other node of a pair is active, switch over to this node:")])
-    terminal.line("     mailha switchover --ignore version-differs --ignore config-sync")
+    terminal.line("     mailha switchover --ignore version-differs --ignore config-sync "
+                  "--ignore file-differs")
     _explain_withdrawal(terminal, resource)
 
 

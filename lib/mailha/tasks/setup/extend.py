@@ -19,13 +19,13 @@ from mailha.site import render, survey, unstarted
 from mailha.site.patch import Patch
 from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.steps import cluster, config_sync, corosync, local_mail, units
+from mailha.steps.retiring import DisableUnits
 from mailha.steps.standby import standby_steps
 from mailha.steps.step import Step
 from mailha.tasks import unfinished
 from mailha.tasks.extension import Extension
 from mailha.tasks.setup.steps import adoption, continuity, postfix, returning
 from mailha.tasks.setup.steps.adoption import Adoption
-from mailha.tasks.setup.steps.retiring import DisableUnits
 
 
 def steps(extension: Extension, repairs: Sequence[Step] = ()) -> list[Step]:

@@ -11,16 +11,14 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.node import Node, local
-from mailha.pair.waiting import wait_until
+from mailha.pair.node import local
 from mailha.site.backup import read_site_list
 from mailha.site.docker import engine
-from mailha.steps import apt
 from mailha.steps.mail_flow import RequireMail
 from mailha.steps.step import Step
 from mailha.tasks import arguments, roles, task, unit
 from mailha.tasks.safeguard import Safeguard
-from mailha.tasks.update import installing, plan, recovery, upgrades
+from mailha.tasks.update import plan, recovery, release, upgrades
 from mailha.tasks.update.order import UpdateSteps
 from mailha.tasks.update.plan import Member, UpdatePlan
 from mailha.tasks.update.steps import unit_arguments
@@ -29,19 +27,25 @@ DESCRIPTION = """\
 Update the packages on both nodes with apt. The standby is updated first. The
 site's packages are then updated on the active node while it stays active. If
 the remaining packages need a reboot, a switchover is done first. The command
-stops at the first problem, and a second run continues from there. It refuses
-to upgrade to a new distribution release, or to major versions that convert
-data."""
+stops at the first problem, and a second run continues from there. Without
+--release, it refuses a new distribution release, and major versions that
+convert data."""
 
 EPILOG = """\
 exit code:
-  0  both nodes are up to date
+  0  both nodes are up to date, or --release has upgraded the standby
   1  the update was refused, or stopped at a problem
   3  this node reboots, and the update continues on the other node"""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
+    parser.add_argument(
+        release.OPTION,
+        action="store_true",
+        help="upgrade to the next release of Debian, which apt's sources must name: run it on the "
+        "active node, adapt the configuration on the standby, and run it again there",
+    )
     arguments.add_ignore_option(parser)
     arguments.add_task_options(parser)
     parser.add_argument(unit.SUCCESSOR_OPTION, action="store_true", help=argparse.SUPPRESS)
@@ -55,7 +59,9 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Update the pair, and return the exit code. Raises errors.Failed."""
     try:
-        if options.in_unit:
+        if options.release:
+            release.run(machine, terminal, options)
+        elif options.in_unit:
             _run_in_unit(machine, terminal, options)
         elif options.succeed:
             unit.start(machine, unit_arguments(options.ignore))
@@ -122,11 +128,7 @@ def _confirm_plan(
 ) -> UpdatePlan | None:
     """Show the plan, and return it if it is confirmed. Raises errors.Failed to refuse."""
     with access.other_node(machine, plan.require_supported(roles.read_view(machine))) as other:
-        nodes = [local(machine), other]
-        plan.require_tools(nodes)
-        for node in nodes:
-            _wait_for_apt(terminal, node)
-            upgrades.refresh(node)
+        plan.refresh(terminal, [local(machine), other])
         planned = plan.make(machine, roles.read_view(machine), other)
         if not planned.is_empty:
             plan.require_healthy(machine, planned, options.ignore)
@@ -150,14 +152,6 @@ def _confirm_plan(
     ):
         terminal.line(f"[open] {step.node.name}: {step.title}")
     return planned if task.confirm(terminal, options) else None
-
-
-def _wait_for_apt(terminal: Terminal, node: Node) -> None:
-    if installing.is_installing(node):
-        terminal.say(
-            f"apt is still running on {node.name}; its output is in {installing.LOG} there."
-        )
-        wait_until(apt.TIMEOUT, lambda: not installing.is_installing(node))
 
 
 def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:

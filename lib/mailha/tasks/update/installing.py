@@ -16,6 +16,7 @@ from mailha.services.updating import ANNOUNCEMENT
 from mailha.steps import apt, progress
 from mailha.steps.step import Step
 from mailha.tasks.update.upgrades import (
+    FULL_UPGRADE,
     REBOOT_FLAG,
     InstalledVersion,
     download,
@@ -137,10 +138,10 @@ def _format_count(versions: Mapping[str, str]) -> str:
 class Download(Step):
     """Fetch the packages first, so that both nodes can get the same versions."""
 
-    def __init__(self, node: Node, versions: Mapping[str, str]) -> None:
+    def __init__(self, node: Node, versions: Mapping[str, str], *, is_full: bool = False) -> None:
         super().__init__(node)
         self.title = f"download {_format_count(versions)}"
-        self._versions = versions
+        self._install = FULL_UPGRADE if is_full else install_command(versions)
 
     def done(self) -> bool:
         """Return False: apt skips the packages that it has already downloaded."""
@@ -148,7 +149,7 @@ class Download(Step):
 
     def apply(self) -> None:
         """Download the packages."""
-        download(self.node, self._versions)
+        download(self.node, self._install)
 
 
 class Install(Step):
@@ -220,7 +221,10 @@ class Install(Step):
         needs_reboot = "yes" if self._needs_reboot else "no"
         updates_mailha = "yes" if "mailha" in self._versions else "no"
         command += ["sh", f"{DIRECTORY}/install", needs_reboot, updates_mailha]
-        return command + install_command(self._versions)
+        return command + self._apt_command()
+
+    def _apt_command(self) -> list[str]:
+        return install_command(self._versions)
 
 
 class InstallOnStandby(Install):
@@ -280,3 +284,10 @@ class InstallOnStandby(Install):
                 "after a switchover",
             )
         return {name: package.version for name, package in incomplete.items()}
+
+
+class InstallRelease(InstallOnStandby):
+    """Run a full upgrade. It may remove packages, but none that is merely no longer needed."""
+
+    def _apt_command(self) -> list[str]:
+        return FULL_UPGRADE

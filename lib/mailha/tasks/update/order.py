@@ -19,8 +19,8 @@ from mailha.steps.placement import pending_switchover
 from mailha.steps.roles import SetService
 from mailha.steps.step import Step
 from mailha.steps.switchover import CONFIG_SYNC, FinishSync, SwitchOverTo, WaitForSync
-from mailha.tasks.update.installing import UNCONFIGURED, Download, Install, InstallOnStandby
-from mailha.tasks.update.plan import Member, UpdatePlan, is_vital, needs_reboot, serves_mail
+from mailha.tasks.update.installing import Download, Install, InstallOnStandby
+from mailha.tasks.update.plan import Member, UpdatePlan, may_wait, needs_reboot, serves_mail
 from mailha.tasks.update.steps import (
     HandOverUpdate,
     PauseSync,
@@ -29,7 +29,6 @@ from mailha.tasks.update.steps import (
     TakeOut,
     WaitForStandby,
 )
-from mailha.tasks.update.upgrades import InstalledVersion
 
 
 class UpdateSteps:
@@ -146,7 +145,7 @@ class UpdateSteps:
         if versions:
             reboot = needs_reboot(member.offer, versions)
             install = InstallOnStandby(
-                member.node, versions, may_wait=self._may_wait, needs_reboot=reboot
+                member.node, versions, may_wait=may_wait(self._ignored), needs_reboot=reboot
             )
             yield install
             self._postponed[member.name] = install.postponed
@@ -156,9 +155,6 @@ class UpdateSteps:
             yield self._reboot(member)
         yield SetService(self._machine, member.name, in_service=True)
         yield WaitForStandby(self._machine, member.name, self._ignored)
-
-    def _may_wait(self, name: str, package: InstalledVersion) -> bool:
-        return UNCONFIGURED in self._ignored or not is_vital(name, package)
 
     def _reboot(self, member: Member) -> Step:
         if member.name != self._situation.here:

@@ -8,15 +8,17 @@ one ended.
 from __future__ import annotations
 
 import re
-from typing import Collection, Mapping, NamedTuple, Sequence
+from typing import Callable, Collection, Mapping, NamedTuple, Sequence
 
 from mailha.cluster import witness
 from mailha.cluster.cib import all_resources
-from mailha.cluster.update_labels import is_taken_out
+from mailha.cluster.update_labels import RELEASE_COMMAND, is_taken_out, pinned_node
 from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.pair.node import Node, local
+from mailha.pair.waiting import wait_until
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.services import release
@@ -25,9 +27,10 @@ from mailha.site.docker import engine
 from mailha.site.model import SYNC
 from mailha.site.packages import DPKG, MACHINE, SITE, is_docker, kind_of, matcher
 from mailha.status.gather import View
+from mailha.steps import apt
 from mailha.steps.placement import pending_switchover
 from mailha.tasks import roles
-from mailha.tasks.update import upgrades
+from mailha.tasks.update import installing, upgrades
 from mailha.tasks.update.steps import DIFFERENCES, is_sync_paused, require_spare_vote
 from mailha.tasks.update.upgrades import InstalledVersion, UpgradeOffer
 
@@ -162,7 +165,21 @@ def is_vital(name: str, package: InstalledVersion) -> bool:
     )
 
 
+def may_wait(ignored: Collection[str]) -> Callable[[str, InstalledVersion], bool]:
+    """Return the test of whether a node can serve while a package is not configured."""
+    return lambda name, package: installing.UNCONFIGURED in ignored or not is_vital(name, package)
+
+
 def require_supported(view: View) -> str:
+    """Return the other node. Raises errors.Failed unless an ordinary update can begin."""
+    other = require_pair(view)
+    if pinned_node(view.situation.cib):
+        raise errors.Failed("the upgrade to a new release has not ended", remedy=RELEASE_COMMAND)
+    roles.require_active(view)
+    return other
+
+
+def require_pair(view: View) -> str:
     """Return the other node. Raises errors.Failed if this command cannot update the cluster."""
     situation = view.situation
     other = roles.other_node(view, situation.here)
@@ -182,7 +199,6 @@ def require_supported(view: View) -> str:
             remedy="wait until it has booted, or power it on; if it is up, run "
             f"'systemctl start corosync pacemaker' on {other}",
         )
-    roles.require_active(view)
     return other
 
 
@@ -199,6 +215,18 @@ def require_tools(nodes: Sequence[Node]) -> None:
                 f"mailha on {node.name} is too old: it has no 'update' command",
                 remedy=f"install this release of mailha on {node.name} first",
             )
+
+
+def refresh(terminal: Terminal, nodes: Sequence[Node]) -> None:
+    """Wait for the apt of an interrupted run, and fetch the package lists. Raises errors.Failed."""
+    require_tools(nodes)
+    for node in nodes:
+        if installing.is_installing(node):
+            terminal.say(
+                f"apt is still running on {node.name}; its output is in {installing.LOG} there."
+            )
+            wait_until(apt.TIMEOUT, lambda: not installing.is_installing(node))
+        upgrades.refresh(node)
 
 
 def make(machine: Machine, view: View, other: Node) -> UpdatePlan:
@@ -218,7 +246,7 @@ def make(machine: Machine, view: View, other: Node) -> UpdatePlan:
     offer = active.offer
     synced = _synced_packages(machine, offer.installed)
     synced_on_both = sorted(synced & {*standby.offer.installed, *standby.offer.pending})
-    _require_same_versions(active, standby, synced_on_both)
+    require_same_versions(active, standby, synced_on_both)
 
     def must_wait(name: str) -> bool:
         return _is_disruptive(offer, name) or offer.source(name) == server_source
@@ -291,15 +319,11 @@ def _refuse_conversions(member: Member) -> None:
     """
     offer = member.offer
     installed = offer.installed.get("base-files")
-    if (
-        installed
-        and offer.system
-        and _distribution(offer.system) != _distribution(installed.version)
-    ):
+    if installed and offer.system and distribution(offer.system) != distribution(installed.version):
         raise errors.Failed(
             f"the repositories on {member.name} offer a new distribution release (base-files "
             f"{installed.version} would become {offer.system})",
-            remedy=f"correct its sources in /etc/apt, or {MANUAL_REMEDY}",
+            remedy=f"correct its sources in /etc/apt, or run '{RELEASE_COMMAND}'",
         )
     major_upgrades = _major_upgrades(offer)
     if major_upgrades:
@@ -318,13 +342,19 @@ def _major_upgrades(offer: UpgradeOffer) -> list[str]:
             if _is_postgresql_server(name) and name not in offer.installed:
                 titles.append(f"PostgreSQL {name.partition('-')[2]}")
     for name, title in _CONVERTING_DATABASES.items():
-        if name in offer.pending and name in offer.installed:
-            if Version(offer.pending[name]).newer_release(Version(offer.installed[name].version)):
-                titles.append(f"{title} {offer.pending[name]}")
+        if converts_data(offer, name):
+            titles.append(f"{title} {offer.pending[name]}")
     return titles
 
 
-def _distribution(version: str) -> str:
+def converts_data(offer: UpgradeOffer, name: str) -> bool:
+    """Return True if one of _CONVERTING_DATABASES would get a new release."""
+    if name not in offer.pending or name not in offer.installed:
+        return False
+    return Version(offer.pending[name]).newer_release(Version(offer.installed[name].version))
+
+
+def distribution(version: str) -> str:
     """Return the release number in a base-files version such as 12.4+deb12u5 or 13ubuntu10."""
     return version.partition("ubuntu")[0] if "ubuntu" in version else re.split(r"\D", version)[0]
 
@@ -361,7 +391,8 @@ def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]
     return installed.source, title
 
 
-def _require_same_versions(active: Member, standby: Member, synced_on_both: Sequence[str]) -> None:
+def require_same_versions(active: Member, standby: Member, synced_on_both: Sequence[str]) -> None:
+    """Raise errors.Failed if apt would leave the nodes with different versions of a package."""
     for name in synced_on_both:
         on_active, on_standby = active.offer.final(name), standby.offer.final(name)
         if on_active != on_standby and (

@@ -31,7 +31,7 @@ BOOT_TIMEOUT = 1200.0
 READY_TIMEOUT = 900.0
 """How long a returning standby may take to become ready, including the DRBD resync, in seconds."""
 
-DIFFERENCES = (CONFIG_SYNC, catalog.VERSION_DIFFERS.name, catalog.FILE_DIFFERS.name)
+DIFFERENCES = (CONFIG_SYNC, catalog.VERSION_DIFFERS.name, catalog.FILE_DIFFERS.name, roles.TOO_OLD)
 """The findings that are normal while the nodes have different packages."""
 
 
@@ -42,10 +42,11 @@ def unit_arguments(ignored: Collection[str]) -> list[str]:
 
 def is_sync_paused(node: Node, resource: str) -> bool:
     """Return True if an update has paused config-sync on a node."""
-    return PAUSE_REASON in (node.read(_pause_file(resource)) or "")
+    return PAUSE_REASON in (node.read(pause_file(resource)) or "")
 
 
-def _pause_file(resource: str) -> str:
+def pause_file(resource: str) -> str:
+    """Return the file that is written when config-sync is paused."""
     return f"{SyncPlaces(resource).state_directory}/paused"
 
 
@@ -65,7 +66,7 @@ class PauseSync(Step):
     def done(self) -> bool:
         """Return True if config-sync is in that state. The administrator's pause is kept."""
         if self._paused:
-            return self.node.exists(_pause_file(self._resource))
+            return self.node.exists(pause_file(self._resource))
         return not is_sync_paused(self.node, self._resource)
 
     def apply(self) -> None:

@@ -28,6 +28,7 @@ _APT = [
     "-o",
     "APT::Get::Never-Include-Phased-Updates=true",
 ]
+FULL_UPGRADE = [*_APT, "dist-upgrade"]
 _FORMAT = "${db:Status-Status} ${binary:Package} ${source:Package} ${Version}\\n"
 
 
@@ -50,6 +51,7 @@ class UpgradeOffer:
 
     pending: the version of each package to upgrade, add or finish installing.
     kept_back: upgrades that apt leaves out.
+    removed: the packages that a full upgrade removes.
     system: the newest version of base-files, which identifies the distribution.
     """
 
@@ -59,6 +61,7 @@ class UpgradeOffer:
     system: str = ""
     requires_reboot: bool = False
     runs_networkd: bool = False
+    removed: list[str] = field(default_factory=list)
 
     def source(self, name: str) -> str:
         """Return the source package of a package, or its name if it is new."""
@@ -90,11 +93,11 @@ def installed(node: Node) -> dict[str, InstalledVersion]:
     return packages
 
 
-def offer(node: Node) -> UpgradeOffer:
+def offer(node: Node, *, is_full: bool = False) -> UpgradeOffer:
     """Return what apt offers to a node. Changes nothing. Raises errors.Failed."""
     packages = installed(node)
     simulation = [*_APT, "--simulate", "--no-remove", "--with-new-pkgs", "upgrade"]
-    output = _apt(node, "plan the update", simulation)
+    output = _apt(node, "plan the update", [*FULL_UPGRADE, "--simulate"] if is_full else simulation)
     unfinished = {
         name: package.version for name, package in packages.items() if not package.is_complete
     }
@@ -108,6 +111,7 @@ def offer(node: Node) -> UpgradeOffer:
         system[1] if system else "",
         node.exists(REBOOT_FLAG),
         node.succeeds(["systemctl", "is-active", "--quiet", networkd.UNIT]),
+        re.findall(r"(?m)^Remv (\S+)", output),
     )
 
 
@@ -119,9 +123,9 @@ def with_dependencies(node: Node, versions: Mapping[str, str]) -> dict[str, str]
     return {**versions, **_parse_simulation(output)}
 
 
-def download(node: Node, versions: Mapping[str, str]) -> None:
+def download(node: Node, install: list[str]) -> None:
     """Download without dpkg's lock, which would fail after an interrupted installation."""
-    command = [*install_command(versions), "--download-only", "-o", "Debug::NoLocking=true"]
+    command = [*install, "--download-only", "-o", "Debug::NoLocking=true"]
     _apt(node, "download the packages", command, apt.TIMEOUT)
 
 

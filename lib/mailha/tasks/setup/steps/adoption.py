@@ -25,11 +25,11 @@ from mailha.site import messages, originals, render
 from mailha.site.model import Pair
 from mailha.site.places import is_within
 from mailha.site.units import open_files, processes
-from mailha.steps import cluster, configuration, proofs, transitions, units
+from mailha.steps import cluster, configuration, proofs, retiring, transitions, units
 from mailha.steps.step import Step
 from mailha.tasks import unfinished
 from mailha.tasks.extension import Extension
-from mailha.tasks.setup.steps import data, holders, holding, program_settings, rehearsal, retiring
+from mailha.tasks.setup.steps import data, holders, holding, program_settings, rehearsal
 
 COPY_LATE_FILES = r"""find "$1" -mindepth 1 -type f -newerct "@$3" -printf '%P\0' |
 rsync -aAX --numeric-ids --update --from0 --files-from=- "$1/" "$2/"

@@ -1,0 +1,289 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The steps that only an upgrade to the next release of Debian has."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Collection
+
+from mailha.cluster.update_labels import KNOWN_USERS, RELEASE_PIN
+from mailha.common import errors
+from mailha.findings import catalog
+from mailha.flow import delivery
+from mailha.flow.result import MESSAGE, OK
+from mailha.node.machine import Machine
+from mailha.pair.node import shell
+from mailha.products import programs
+from mailha.products.postfix.product import PRODUCT as POSTFIX
+from mailha.services import contents, flush_request
+from mailha.site import messages, model
+from mailha.status import remote
+from mailha.steps import apt, retiring, transitions, units
+from mailha.steps.placement import MailPlacement
+from mailha.steps.roles import ClusterStep
+from mailha.steps.switchover import CONFIG_SYNC
+from mailha.tasks.extension import plan_extension
+from mailha.tasks.update import release_checks
+from mailha.tasks.update.release_checks import TIMEOUT
+from mailha.tasks.update.release_plan import ReleasePlan
+
+MAX_STOP = 900
+"""Guarantee: if the task dies in the switchover, the site starts again after so many seconds."""
+
+STOP = f"{RELEASE_PIN}-stop"
+DUMP_DIRECTORY = "/var/backups/mailha/before-release"
+DUMP = f"{DUMP_DIRECTORY}/mariadb.sql"
+ROUNDCUBE = "/usr/share/roundcube"
+
+STOPPED_CLEANLY = "7ad2d189f7e94e70a38c781354912448"
+_STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
+"""The ids of two of systemd's messages about a unit."""
+
+
+class ReleaseStep(ClusterStep):
+    """A repeatable step. The title may name the {first}, {second} or {upgraded} node."""
+
+    def __init__(self, machine: Machine, planned: ReleasePlan, ignored: Collection[str]) -> None:
+        super().__init__(machine)
+        self._planned, self._site, self._ignored = planned, planned.site, ignored
+        self._first, self._second = planned.first, planned.second
+        self._members = [member.identifier for member in planned.view.service.members]
+        self.title = self.title.format(
+            first=self._first.name, second=self._second.name, upgraded=planned.upgraded.name
+        )
+
+    def done(self) -> bool:
+        """Return False."""
+        return False
+
+    def _ban(self, name: str, tag: str, condition: str) -> None:
+        references = "".join(f'<resource_ref id="{member}"/>' for member in self._members)
+        self._cluster.modify(
+            f'<configuration><constraints><rsc_location id="{name}">'
+            f'<resource_set id="{name}-set">{references}</resource_set>'
+            f'<rule id="{name}-rule" score="-INFINITY"><{tag} id="{name}-test" {condition}/></rule>'
+            "</rsc_location></constraints></configuration>"
+        )
+
+    def _pin(self, node: str) -> None:
+        self._ban(RELEASE_PIN, "expression", f'attribute="#uname" operation="ne" value="{node}"')
+
+    def _needs_soft_bounce(self) -> bool:
+        """Return True for Postfix, unless the administrator has set soft_bounce before."""
+        if self._site.mta is None or self._site.mta.agent != POSTFIX.type:
+            return False
+        return self._second.node.run(["postconf", "-h", "soft_bounce"]) != "yes"
+
+
+class PinSite(ReleaseStep):
+    """Keep the site on the old release. Unlike a node out of service, the other still runs DRBD."""
+
+    title = "allow the site to run only on {second}"
+
+    def apply(self) -> None:
+        """Add the constraint."""
+        self._pin(self._second.name)
+
+
+class GuardNewUnits(ReleaseStep):
+    """Add units such as php8.4-fpm to the upgraded node's site list, before a boot starts them."""
+
+    title = "allow only the cluster to start the new services on {upgraded}"
+
+    def apply(self) -> str:
+        """Write the guards and the list. Only the active node can tell which units are gone."""
+        name, node = self._planned.upgraded[:2]
+        listed = contents.parse(
+            node.call(release_checks.with_new_units, node=name, timeout=TIMEOUT)
+        )
+        units.write_guards(node, listed)
+        units.stop(node, listed.guarded)
+        node.write(contents.FILE, listed.to_json())
+        return " ".join(unit.name for unit in listed.units[len(self._site.contents.units) :])
+
+
+class DumpMariadb(ReleaseStep):
+    """Save MariaDB's data in a form that the old release can read."""
+
+    title = f"dump MariaDB to {DUMP_DIRECTORY} on {{second}}"
+
+    def apply(self) -> None:
+        """Dump it. With innodb_fast_shutdown=2, even an orderly stop would be like a crash."""
+        node = self._second.node
+        [dump] = [dump for dump in programs.DUMPS if dump.name == "mariadb"]
+        node.make_directory(DUMP_DIRECTORY, 0o700)
+        as_root = ["env", "HOME=/root"]  # for .my.cnf
+        node.run([*as_root, f"file={DUMP}", *shell(dump.script)], timeout=apt.TIMEOUT)
+        node.run([*as_root, "mariadb", "--execute", "SET GLOBAL innodb_fast_shutdown = 1"])
+
+
+class RecordUsers(ReleaseStep):
+    """Prepare VerifyUsers. Until that step, Postfix turns each rejection into a deferral."""
+
+    title = "record the users, and set Postfix's soft_bounce on {first}"
+
+    def apply(self) -> None:
+        """Ask the old release, and store its answers on this node."""
+        old, listed = self._second.node, self._site.contents
+        server, timeout = listed.server, messages.COUNT_TIMEOUT
+        counts = old.call(messages.count, server=server, directories=[], timeout=timeout)
+        recipients = old.call(
+            delivery.recipients,
+            server=server,
+            address=listed.address,
+            directories=list(listed.mounts),
+            timeout=timeout,
+        )
+        self.node.write(KNOWN_USERS, json.dumps([counts, recipients]), 0o600)
+        if self._needs_soft_bounce():
+            self.node.run(["postconf", "-e", "soft_bounce=yes"])
+
+
+class LeaveOldRelease(ReleaseStep):
+    """Stop the site, and pin it to the new release unless MariaDB would need a crash recovery."""
+
+    title = "stop the site cleanly on {second}, and move it to {first}; the way back ends"
+
+    def apply(self) -> None:
+        """Move the pin. After an error, the site starts again on the old release."""
+        if self._site.contents.server:
+            self.node.run(["mailha", "accept-version", self._planned.view.service.server])
+        end = time.strftime("%F %TZ", time.gmtime(self._machine.clock.wall() + MAX_STOP))
+        try:
+            self._ban(STOP, "date_expression", f'operation="lt" end="{end}"')
+            transitions.wait_for(self.node, self._members)
+            if self._planned.converts_mariadb:
+                self._require_clean_shutdown()
+            self._pin(self._first.name)
+        finally:
+            self._cluster.delete("rsc_location", STOP)
+
+    def _require_clean_shutdown(self) -> None:
+        query = ["journalctl", "--lines=1", "--output=cat", "--output-fields=MESSAGE_ID", "_PID=1"]
+        query += [
+            "UNIT=mariadb.service",
+            f"MESSAGE_ID={_STARTING}",
+            f"MESSAGE_ID={STOPPED_CLEANLY}",
+        ]
+        self._second.node.run(["journalctl", "--sync"])
+        if self._second.node.run(query) != STOPPED_CLEANLY:
+            raise errors.Failed(
+                "MariaDB did not shut down cleanly, and only its old release can recover the data",
+                remedy=f"see 'journalctl -u mariadb' on {self._second.name}",
+            )
+
+
+class StartSite(ReleaseStep):
+    """Wait for the site on its pinned node, and repeat a start that has failed."""
+
+    title = "wait until the site is running"
+
+    def apply(self) -> None:
+        """Raise errors.Failed with the cause if it does not start."""
+        self._cluster.delete("rsc_location", STOP)
+        for name in self._status().failed:
+            self._cluster.resource(name, "--cleanup")
+        transitions.wait_for(self.node, self._members)
+        placement = MailPlacement(self.node)
+        status = placement.wait()
+        if not placement.serving(status):
+            reasons = "; ".join(filter(None, status.failed.values())) or "see 'mailha status'"
+            raise errors.Failed(f"the mail services do not start: {reasons}")
+
+
+class ConvertDatabases(ReleaseStep):
+    """Do what the packages would have done on a node with the data."""
+
+    title = "upgrade the tables of MariaDB and Roundcube, if the site has them"
+
+    def apply(self) -> None:
+        """Run their own tools, which skip what is done. dpkg-reconfigure could empty a database."""
+        if self._planned.converts_mariadb:
+            # It waits for the lock of the run that the unit has started in the background.
+            command = ["mariadb-upgrade", "--defaults-extra-file=/etc/mysql/debian.cnf"]
+            self.node.run(["env", "HOME=/root", *command], timeout=apt.TIMEOUT)
+        if "roundcube-core" in self._first.offer.installed and "schema" not in self._ignored:
+            command = [
+                f"{ROUNDCUBE}/bin/updatedb.sh",
+                "--package=roundcube",
+                f"--dir={ROUNDCUBE}/SQL",
+            ]
+            self.node.run(["runuser", "-u", "www-data", "--", *command], timeout=apt.TIMEOUT)
+
+
+class VerifyUsers(ReleaseStep):
+    """Let Postfix reject mail again when the new release knows the users, and delivers."""
+
+    title = "find the recorded users, deliver a test message, and end soft_bounce"
+
+    def apply(self) -> None:
+        """Raise errors.Failed, and leave soft_bounce on, if something is missing."""
+        for _ in remote.probe_attempts(self._machine):
+            tests = remote.fetch(self._machine, probe=True).flow.tests
+            if any(test.kind == MESSAGE and test.state == OK for test in tests):
+                break
+        else:
+            raise errors.Failed("no test message arrives", remedy="'mailha status' shows why")
+        if catalog.USER_MISSING.name not in self._ignored:
+            self._require_users()
+        if self._needs_soft_bounce():
+            self.node.run(["postconf", "-X", "soft_bounce"])
+            self.node.run(["postfix", "reload"])
+            self.node.attempt(["systemctl", "restart", "--no-block", flush_request.UNIT])
+        self.node.remove(KNOWN_USERS)
+
+    def _require_users(self) -> None:
+        node, listed, timeout = self.node, self._site.contents, messages.COUNT_TIMEOUT
+        before, recipients = json.loads(node.run(["cat", KNOWN_USERS]))
+        counts = node.call(messages.count, server=listed.server, directories=[], timeout=timeout)
+        missing = [user for user in before if before[user] and user not in counts]
+        missing += node.call(delivery.refused, address=listed.address, candidates=recipients)
+        if missing or sum(counts.values()) < sum(before.values()) / 2:
+            raise errors.Failed(
+                f"the new release does not find {errors.join_names(missing) or 'most messages'}",
+                remedy=f"correct its configuration (or --ignore {catalog.USER_MISSING.name})",
+            )
+
+
+class RenewSiteList(ReleaseStep):
+    """Take setup's inventory again. New directories are left to setup, which asks about them."""
+
+    title = "give both nodes the list of the new services and packages"
+
+    def apply(self) -> str:
+        """Retire the units that are gone, and write the list."""
+        pair = model.Pair(model.read(self.node), self.node, self._second.node)
+        extension = plan_extension(pair)
+        listed = extension.pair.site.contents._replace(mounts=extension.before.mounts)
+        remarks = []
+        for node in (pair.standby, pair.active):
+            if extension.retired:
+                retiring.DisableUnits(node, extension.retired, "").apply()
+            node.write(contents.FILE, listed.to_json())
+            units.write_guards(node, listed)
+            remarks += retiring.remove_guards(node, extension.retired)
+        return "\n".join(remarks)
+
+
+class CopyNewConfiguration(ReleaseStep):
+    """Overwrite what the packages have changed on the second node. config-sync keeps copies."""
+
+    title = "copy the new configuration to {second}"
+
+    def apply(self) -> None:
+        """Send it. The copies need no review, because the switchover has checked for changes."""
+        push = ["mailha", "sync", "push", "--force", "--timeout", f"{TIMEOUT:.0f}"]
+        self.node.run(push, timeout=2 * TIMEOUT)
+        if CONFIG_SYNC not in self._ignored:
+            self._second.node.run(["mailha", "sync", "kept", "--all-seen"])
+
+
+class UnpinSite(ReleaseStep):
+    """End the upgrade."""
+
+    title = "allow the site to run on both nodes"
+
+    def apply(self) -> None:
+        """Delete the constraint."""
+        self._cluster.delete("rsc_location", RELEASE_PIN)
