@@ -80,7 +80,7 @@ def test_upgraded_standby_gets_the_data_neither_by_a_failover_nor_by_another_tas
         assert "mailha update --release" in run(pair, "alice", 1, line)
     pair.alice.power_off()
     assert pair.cluster.active == ""
-    assert "If the old node restarts" in run(pair, "bob", 2, "check")
+    assert "If the old node restarts" in run(pair, "bob", 2, "status")
 
 
 def test_killed_mariadb_is_recovered_by_its_old_release():

@@ -30,6 +30,9 @@ longer than the timeout, start succeeds, and monitor reports "degraded" (190) un
 ready. If the server cannot start because its disk is full, start retries as soon as there is free
 space, within the timeout.
 
+start records MariaDB's release, such as 11.8, in the file .mailha-last-run in the data directory.
+It refuses to start an older release. Without that file, any release may start.
+
 monitor reads the banner on the local socket. A refusal, such as "Too many connections", is
 "degraded" (190), and causes no restart. An unresponsive server is "degraded", and fails after five
 minutes, or after 30 minutes under overload, so that Pacemaker restarts it.

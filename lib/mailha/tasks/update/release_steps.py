@@ -14,7 +14,7 @@ from mailha.flow import delivery
 from mailha.flow.result import MESSAGE, OK
 from mailha.node.machine import Machine
 from mailha.pair.node import shell
-from mailha.products import programs
+from mailha.products.dumps import DUMPS
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, flush_request
 from mailha.site import messages, model
@@ -111,10 +111,10 @@ class DumpMariadb(ReleaseStep):
     def apply(self) -> None:
         """Dump it. With innodb_fast_shutdown=2, even an orderly stop would be like a crash."""
         node = self._second.node
-        [dump] = [dump for dump in programs.DUMPS if dump.name == "mariadb"]
+        [dump] = [dump for dump in DUMPS if dump.name == "mariadb"]
         node.make_directory(DUMP_DIRECTORY, 0o700)
         as_root = ["env", "HOME=/root"]  # for .my.cnf
-        node.run([*as_root, f"file={DUMP}", *shell(dump.script)], timeout=apt.TIMEOUT)
+        node.run([*as_root, f"file={DUMP}", "instance=", *shell(dump.script)], timeout=apt.TIMEOUT)
         node.run([*as_root, "mariadb", "--execute", "SET GLOBAL innodb_fast_shutdown = 1"])
 
 
