@@ -5,6 +5,7 @@ The upgrade needs two commands. Here it takes four, because the administrator ma
 """
 
 import re
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -102,8 +103,8 @@ def test_failover_works_on_the_new_release(lab, traffic):
 
 
 def test_postgresql_is_converted_later_as_the_manual_says(lab, traffic):
-    [command] = re.findall(r"(?m)^    (mailha run .*pg_upgradecluster.*)", MANUAL.read_text())
-    sh(lab, "alice", command)
+    [command] = re.findall(r"(?ms)^    mailha run .*?^    END$", MANUAL.read_text())
+    sh(lab, "alice", textwrap.dedent(command))
     succeed(lab, "alice", "setup", "--answers", "/root/answers")
     assert "postgresql@15-main" not in sh(lab, "bob", "cat /etc/mailha/site.json")
     succeed(lab, healthy(lab), "switchover", "--yes")

@@ -40,8 +40,8 @@ def test_installed_version_is_accepted_and_next_steps_are_shown() -> None:
     assert f"Accepted: Kopano {VERSION}" in text
     assert "unknown on this node: '/var/lib/kopano' is not a mount point" in text
     assert "upgrades the database. After that, no node can go back" in text \
-        and "'mailha backup'" in text
-    assert "\n     mailha switchover --ignore version-differs --ignore config-sync\n" in result.out
+        and "'mailha backup --" in text
+    assert "\n     mailha switchover --ignore version-differs --ignore config-sync " in result.out
     assert f"Install {VERSION} on the other nodes as well" in text
     assert "\n     crm_resource --cleanup -r mail\n" in result.out
     assert "\n     mailha accept-version --withdraw mail\n" in result.out

@@ -43,11 +43,12 @@ def assert_upgraded(pair):
     assert not [name for name in pair.cluster.constraints if name.startswith(RELEASE_PIN)]
     for machine in (pair.alice, pair.bob):
         assert machine.apt.installed == machine.apt.offered and machine.boots == 1
-        assert set(machine.apt.roles.values()) == {"out of service"}
+        assert machine.apt.roles["mariadb-server"] == "out of service"
         assert machine.read(pause_file(pair.site.sync)) is None
         assert NEW_UNIT in contents.parse(machine.read(contents.FILE)).guarded
         assert machine.soft_bounce == "no" and machine.read(KNOWN_USERS) is None
     assert pair.bob.conversions == {"mariadb", "roundcube"} and not pair.alice.conversions
+    assert pair.bob.apt.roles["roundcube-core"] == "active"
     assert not pair.alice.is_active(NEW_UNIT)
 
 
@@ -80,7 +81,7 @@ def test_upgraded_standby_gets_the_data_neither_by_a_failover_nor_by_another_tas
         assert "mailha update --release" in run(pair, "alice", 1, line)
     pair.alice.power_off()
     assert pair.cluster.active == ""
-    assert "If the old node restarts" in run(pair, "bob", 2, "status")
+    assert "If the old node restarts" in run(pair, "bob", 4, "status")
 
 
 def test_killed_mariadb_is_recovered_by_its_old_release():

@@ -242,7 +242,8 @@ def _degraded(resource: Resource, failure: Failure) -> Finding:
         return Finding(kind, WARNING,
                        f"{subject} is degraded{detail}",
                        "If it was in maintenance since then, Pacemaker has not restarted its "
-                       "monitor, and a failure would go unnoticed.", cleanup, resource=failure.resource)
+                       "monitor, and a failure would go unnoticed.",
+                       cleanup, resource=failure.resource)
     why = "The next failover may fail." if resource.agent in _ONLY_FOR_FAILOVER \
         else "Users may get no mail, and Pacemaker does nothing about it."
     if failure.since:       # Pacemaker keeps the first reason until the exit code changes

@@ -44,6 +44,11 @@ def with_new_units(machine, node):
     return listed.to_json()
 
 
+@remote("release.packages_on_mail_disk")
+def packages_on_mail_disk(machine):
+    return ["roundcube-core"]
+
+
 @remote("delivery.refused")
 def refused(machine, **arguments):
     return []

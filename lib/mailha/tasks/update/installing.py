@@ -291,3 +291,18 @@ class InstallRelease(InstallOnStandby):
 
     def _apt_command(self) -> list[str]:
         return FULL_UPGRADE
+
+
+class Reinstall(Install):
+    """Put the files of packages on the mail disk, which an upgrade on the standby cannot reach."""
+
+    def __init__(self, node: Node, versions: Mapping[str, str]) -> None:
+        super().__init__(node, versions, in_place=True, needs_reboot=False)
+        self.title = f"install {errors.join_names(list(versions))} again, with the mail disk"
+
+    def done(self) -> bool:
+        """Return False: dpkg does not know on which disk the files are."""
+        return False
+
+    def _apt_command(self) -> list[str]:
+        return [*super()._apt_command(), "--reinstall"]

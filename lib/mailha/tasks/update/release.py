@@ -25,6 +25,7 @@ from mailha.steps.switchover import CONFIG_SYNC, FinishSync, WaitForSync
 from mailha.steps.users import CreateUsers
 from mailha.tasks import roles, task, unit
 from mailha.tasks.update import installing, plan, release_checks, release_plan, release_steps, steps
+from mailha.tasks.update.release_checks import TIMEOUT
 from mailha.tasks.update.release_plan import EXPECTED, STANDBY, SWITCHOVER, ReleasePlan
 
 OPTION = "--release"
@@ -78,7 +79,7 @@ def _say_what_follows(machine: Machine, terminal: Terminal, planned: ReleasePlan
         terminal.say(f"Both nodes have the new release. Read 'Afterwards' in {RELEASE_MANUAL}.")
         return
     with _other_node(machine) as other:
-        for fault in other.call(release_checks.test_syntax, timeout=release_checks.TIMEOUT)[0]:
+        for fault in other.call(release_checks.test_syntax, timeout=TIMEOUT)[0]:
             terminal.say(f"On {other.name}, {fault}.")
     terminal.say(
         f"{other.name} has the new release, and the data are untouched. Adapt the configuration "
@@ -129,6 +130,11 @@ def _steps(machine: Machine, planned: ReleasePlan, ignored: Collection[str]) -> 
         yield release_steps.LeaveOldRelease(*context)
         yield release_steps.StartSite(*context)
     if planned.stage == SWITCHOVER or first.node.exists(KNOWN_USERS):
+        names = first.node.call(release_checks.packages_on_mail_disk, timeout=TIMEOUT)
+        if changed := sorted(second.offer.pending.keys() & set(names)):
+            yield installing.Reinstall(
+                first.node, {name: first.offer.final(name) for name in changed}
+            )
         yield release_steps.ConvertDatabases(*context)
         yield release_steps.VerifyUsers(*context)
     yield CreateUsers(second.node, first.node, may_renumber=False)

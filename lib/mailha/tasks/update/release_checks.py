@@ -18,6 +18,7 @@ from mailha.services import contents
 from mailha.site import inventory, survey, units
 from mailha.site.model import Site
 from mailha.site.packages import PackageDatabase
+from mailha.site.places import is_within
 from mailha.steps import configuration
 from mailha.steps.switchover import CONFIG_SYNC
 from mailha.sync import accounts
@@ -38,6 +39,17 @@ def with_new_units(machine: Machine, node: str) -> str:
     added = survey.contents(survey.SiteSurvey(replace(found, units=new), [""]), listed, {}, ())
     guarded = {**added.guarded, **listed.guarded}
     return listed._replace(units=[*listed.units, *added.units], guarded=guarded).to_json()
+
+
+@remote("release.packages_on_mail_disk")
+def packages_on_mail_disk(machine: Machine) -> list[str]:
+    """Return the packages with files in a directory that moves, such as /var/lib/roundcube."""
+    directories = list(contents.read(machine).mounts)
+    names: set[str] = set()
+    for path, owners in PackageDatabase(machine).owners.items():
+        if is_within(path, directories) and not os.path.isdir(machine.root + path):
+            names.update(owner.partition(":")[0] for owner in owners)
+    return sorted(names)
 
 
 @remote("release.test_syntax")
