@@ -105,8 +105,8 @@ def _explain_upgrade(terminal: Terminal, resource: ManagedResource, installed: V
         (" 3.", "If a start was refused here, let the cluster try again:")])
     terminal.line(f"     crm_resource --cleanup -r {without_instance(resource.name)}")
     terminal.items([(" 4.", "If the other node of a pair is active, switch over to this node:")])
-    terminal.line("     mailha switchover --ignore version-differs --ignore config-sync "
-                  "--ignore file-differs")
+    terminal.line("     mailha switchover --ignore version-differs --ignore config-sync \\")
+    terminal.line("         --ignore file-differs")
     _explain_withdrawal(terminal, resource)
 
 
