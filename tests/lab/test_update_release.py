@@ -69,8 +69,11 @@ def test_first_command_upgrades_the_standby_and_stops(lab, traffic):
 
 
 def test_old_syntax_is_refused_before_the_switchover(lab, traffic):
-    assert "nothing was changed: on bob, Dovecot would not start" in upgrade(lab, "bob", 1)
-    assert active(lab) == "alice"
+    sh(lab, "bob", r"printf '[mysqld]\nno_such_setting = 1\n' >/etc/mysql/conf.d/old.cnf")
+    output = upgrade(lab, "bob", 1)
+    assert "nothing was changed: on bob, Dovecot would not start" in output
+    assert "remove its setting no_such_setting" in output and active(lab) == "alice"
+    sh(lab, "bob", "rm /etc/mysql/conf.d/old.cnf")
 
 
 def test_failed_start_does_not_give_the_data_back_to_the_old_release(lab, traffic):

@@ -67,7 +67,7 @@ def leave_standby(situation: Situation, node: str) -> str:
     """Return the command that lets a node run resources again."""
     if update_labels.is_taken_out(situation.cib, node) and situation.service \
             and situation.service.node(situation.status):
-        return update_labels.REMEDY     # its packages may be incomplete
+        return update_labels.remedy(situation.cib)     # its packages may be incomplete
     return f"mailha maintenance off {shlex.quote(node)}" if situation.service \
         else f"crm_standby --node {shlex.quote(node)} --delete"
 

@@ -202,7 +202,7 @@ def _sync_degraded(situation: Situation, failure: Failure) -> Iterator[Finding]:
     elif OVERWRITTEN in reason:
         return                  # see _overwritten()
     if reason:
-        remedy = update_labels.REMEDY if update_labels.PAUSE_REASON in reason \
+        remedy = update_labels.remedy(situation.cib) if update_labels.PAUSE_REASON in reason \
             else f"'mailha sync status' on {failure.node} shows the cause and what to do"
         yield Finding(catalog.SYNC_DEGRADED, WARNING,
                       f"'{failure.resource}' on {failure.node} is degraded: {one_line(reason)}",

@@ -41,3 +41,8 @@ def pinned_node(configuration: Cib) -> str:
     """Return the node that RELEASE_PIN allows; "" if no such upgrade is under way."""
     expression = configuration.by_id(f"{RELEASE_PIN}-test")
     return "" if expression is None else expression.get("value", "")
+
+
+def remedy(configuration: Cib) -> str:
+    """Return the command that continues an unfinished update."""
+    return RELEASE_COMMAND if pinned_node(configuration) else REMEDY

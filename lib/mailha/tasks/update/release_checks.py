@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from dataclasses import replace
 from typing import Sequence
 
@@ -12,7 +13,7 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.node import Node
+from mailha.pair.node import Node, local
 from mailha.products import config_tests
 from mailha.services import contents
 from mailha.site import inventory, survey, units
@@ -26,6 +27,7 @@ from mailha.tasks.update.steps import pause_file
 
 TIMEOUT = 600.0
 
+MARIADB_TEST = ("mariadbd", "--help", "--verbose")
 LIST_MIGRATIONS = ("find", "/usr/share/dbconfig-common", "-path", "*/upgrade*/*/*")
 
 
@@ -67,6 +69,11 @@ def test_syntax(machine: Machine) -> tuple[list[str], list[str]]:
                 faults[title] = f"{title} would not start: {error}"
             else:
                 unknown[title] = f"{title} cannot be tested without the mail disk: {error.reason}"
+    if "mariadb.service" in names:
+        # A start would report a removed setting only after InnoDB has converted its files.
+        output = local(machine).attempt(["runuser", "-u", "mysql", "--", *MARIADB_TEST]).stderr
+        if match := re.search(r"\[ERROR].* unknown (?:variable|option) '([\w-]+)", output):
+            faults["MariaDB"] = f"MariaDB would not start: remove its setting {match[1]}"
     return list(faults.values()), list(unknown.values())
 
 

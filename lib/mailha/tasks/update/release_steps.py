@@ -189,7 +189,10 @@ class StartSite(ReleaseStep):
         status = placement.wait()
         if not placement.serving(status):
             reasons = "; ".join(filter(None, status.failed.values())) or "see 'mailha status'"
-            raise errors.Failed(f"the mail services do not start: {reasons}")
+            raise errors.Failed(
+                f"the mail services do not start: {reasons}",
+                remedy="the journal has the whole reason",
+            )
 
 
 class ConvertDatabases(ReleaseStep):
