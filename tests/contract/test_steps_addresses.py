@@ -9,6 +9,7 @@ from two_machines import ADDRESS
 from mailha.common import errors
 from mailha.flow import delivery
 from mailha.products import programs
+from mailha.steps import address_unit
 from mailha.tasks.setup.steps import addresses, kept
 from mailserver import recipe
 from twonode import layer
@@ -94,7 +95,7 @@ def test_postfix_transport_keeps_its_own_source_address(machines):
 
 def test_single_server_adds_an_address_only_if_the_other_machine_lacks_it(machines):
     alice, bob = machines.alice, machines.bob
-    add = kept.ADDRESS_FUNCTIONS + 'address "$@"; has "$1"'
+    add = address_unit.ADDRESS_FUNCTIONS + 'address "$@"; has "$1"'
     bob.sh("echo 1 | tee /proc/sys/net/ipv4/icmp_echo_ignore_all /proc/sys/net/ipv6/icmp/*_all")
     alice.sh(f"ip address add 2001:db8::11/64 dev {INTERFACE} nodad")
     for address, options in ((f"{NEW}/24", ""), ("2001:db8::7/64", "nodad")):
@@ -114,6 +115,6 @@ def test_release_of_the_first_address_keeps_the_machines_own_address_and_route(m
         ip address add {alice.address}/24 dev {INTERFACE}
         ip route replace default via {machines.bob.address}
     """)
-    alice.node.script(f"{kept.SCRIPT_TEXT}keep {NEW}/24 {INTERFACE}", "stop")
+    alice.node.script(f"{address_unit.SCRIPT_TEXT}keep {NEW}/24 {INTERFACE}", "stop")
     assert kept.present(alice.node) == [alice.address]
     assert f"src {alice.address} " in alice.node.run(["ip", "route", "get", "203.0.113.1"])

@@ -93,11 +93,11 @@ def machines(suffix, provision, *, disks, layers=(), kind=Lab, suite=SUITE, **op
     with keep(lab):
         lab.up(wait=False)
         for node in lab.plan.nodes:
-            _start_ssh(lab, node)
+            start_ssh(lab, node)
         yield lab
 
 
-def _start_ssh(lab, node):
+def start_ssh(lab, node):
     wait_for(f"the boot of {node}", lambda: booted(lab, node))
     script = "systemctl is-active ssh.socket || { ssh-keygen -A; systemctl enable --now ssh; }"
     lab.execute(node, ["sh", "-euc", script], timeout=60)
@@ -109,7 +109,7 @@ def install_again(lab, node):
     lab.plug_in(node)
     wait_for_end_of_fencing(lab, node)
     lab.poweron(node)
-    _start_ssh(lab, node)
+    start_ssh(lab, node)
 
 
 def wait_for_end_of_fencing(lab, node):
@@ -158,10 +158,10 @@ def answer(lab, *first, until=(), interrupted=False):
     return result
 
 
-def set_up_unattended(lab, *lines, disk="/dev/san-mail"):
+def set_up_unattended(lab, *lines, disk="/dev/san-mail", address=ADDRESS):
     """Run `mailha setup` on alice with an answers file that allows no restart."""
     answers = ["other: bob", f"bmc-user: {BMC_OPERATOR}", f"bmc-password: {BMC_PASSWORD}",
-               f"disk: {disk}", f"address: {ADDRESS}", "reset.alice: no", "reset.bob: no",
+               f"disk: {disk}", f"address: {address}", "reset.alice: no", "reset.bob: no",
                *lines]
     lab.copy_in("alice", "/root/answers", "\n".join([*answers, ""]).encode(), 0o600)
     result = lab.execute("alice", ["mailha", "setup", "--answers", "/root/answers"], timeout=1200,

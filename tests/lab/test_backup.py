@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha backup` with restic and four databases, and the restores that the manual describes.
+"""`mailha backup` with restic and four databases, and the manual's restore of one mailbox.
 
 Messages arrive during the backups, and no acknowledged message may be missing afterwards.
 """
@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-import runbooks
 from bare_machines import ADDRESS, message_arrives, set_up_unattended
 from cyrus_disk import CyrusDisk
 from failover import mailboxes
@@ -19,13 +18,13 @@ from failover.mail import MailSender, Smtp
 from mailserver.sites import FOR_OFFICE, INSTALL, OFFICE, PASSWORD
 from mirrored import LONG_TIMEOUT, Traffic, active, other, task
 from waiting import wait_for
-from whole_sites import sh, site, subjects, succeeds, wait_for_pair, wait_for_site, words
+from whole_sites import sh, site, succeeds, wait_for_pair, wait_for_site, words
 
 pytestmark = pytest.mark.release
 
 ANNA, BERT = "anna@office.example", "bert@office.example"
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/backup.md"
+DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 DUMPS = "/var/backups/mailha/dumps"
 RESTIC = "restic backup --host mail --one-file-system"
@@ -40,7 +39,8 @@ touch /run/saw-nothing
 
 def documented(word):
     """Return the manual's shell block that contains a word, adapted to this site."""
-    [block] = [block for block in re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    pages = (DOCS / "backup.md").read_text() + (DOCS / "restore.md").read_text()
+    [block] = [block for block in re.findall(r"```sh\n(.*?)```", pages, re.DOTALL)
                if word in block]
     return block.replace("sftp:backup@vault:mail", "/var/backups/vault").replace(
         "example.org", "office.example")
@@ -210,29 +210,6 @@ def test_mailbox_is_restored_next_to_current_mail(lab, node):
     assert sh(lab, node, f"doveadm fetch -u {ANNA} hdr.subject mailbox 'Restored*'"
               ) == "hdr.subject: old"
     sh(lab, node, "rm -r /var/backups/restore")
-
-
-def test_full_restore_keeps_newer_mail(lab, node):
-    message_arrives(lab, "saved", ANNA, ANNA, PASSWORD)
-    assert backup(lab, node, f"-- {RESTIC}").returncode == 0
-    sh(lab, node, f"doveadm expunge -u {ANNA} mailbox '*' all; "
-       "mariadb -e \"UPDATE contacts SET name='Dora'\" webmail; "
-       "runuser -u postgres -- psql -c \"UPDATE contacts SET name='Dora'\" calendar")
-    message_arrives(lab, "today", ANNA, ANNA, PASSWORD)
-    sh(lab, node, documented("restic restore"))
-    runbooks.run(lab, node, "restore.stop.crm", "mailha-dovecot")
-    sh(lab, node, f"printf 'Subject: meanwhile\\n\\nx\\n' | sendmail {ANNA}")
-    sh(lab, node, "systemd-run --uid=postgres psql -c 'SELECT pg_sleep(3600)' calendar")
-    wait_for("a session", lambda: succeeds(lab, node, "pgrep -f '^postgres: .* calendar '"))
-    for block in ("restore.files", "restore.database", "restore.postgresql", "restore.start.crm"):
-        runbooks.run(lab, node, block, "mailha-dovecot")
-    wait_for("the queued message", lambda: subjects(lab, ANNA) == ["meanwhile", "saved"])
-    sh(lab, node, documented(".before-restore"))
-    assert subjects(lab, ANNA) == ["meanwhile", "saved", "today"]
-    assert sh(lab, node, "mariadb -Ne 'SELECT * FROM contacts' webmail; runuser -u postgres -- "
-              "psql -Atc 'SELECT * FROM contacts' calendar") == "Carla\nCarla"
-    assert sh(lab, node, "grep -l Dora /var/backups/before-restore-*.sql | wc -l") == "2"
-    assert task(lab, node, "status", "--probe").returncode == 0
 
 
 def test_power_cut_during_stop_fails_over(lab, traffic):

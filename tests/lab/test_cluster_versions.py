@@ -5,10 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-import base64
-
 from serving_cluster import ServingCluster
-from whole_sites import tar_succeeded
+from whole_sites import tar_succeeded, words
 
 pytestmark = pytest.mark.release
 
@@ -63,36 +61,22 @@ def test_older_release_is_refused_and_newer_needs_approval(cluster: ServingClust
     install(cluster, node, NEWER)
     assert cluster.fenced() == []
     assert cluster.place_of("mysqld") == node
-    restore(cluster, original, database=node, files=other)
+    restore(cluster, original, node)
 
 
-def restore(cluster: ServingCluster, version: str, *, database: str, files: str) -> None:
-    """Follow the runbook that restores the backup of the previous release.
-
-    database: the node with MariaDB and the backup. files: the node with Kopano's disk.
-    """
-    packed = cluster.run("base64", FILES, node=database)
-    cluster.lab.copy_in(files, FILES, base64.b64decode(packed))
-    for node in (database, files):
-        cluster.run("/bin/sh", "-ec", f"mkdir {BACKUP}; tar -C {BACKUP} -xpf {FILES}", node=node)
-    for block in ("restore.stop.crm", "restore.stop.pcs"):
-        cluster.run_runbook(block, on=files)
-    assert cluster.processes(files) == {} and "/var/lib/kopano" in cluster.mounts(files)
+def restore(cluster: ServingCluster, version: str, node: str) -> None:
+    """Follow the runbook that restores the backup of the previous release, which is on a node."""
+    cluster.bring_to(node)
+    cluster.run("/bin/sh", "-ec", f"mkdir {BACKUP}; tar -C {BACKUP} -xpf {FILES}", node=node)
+    refused = cluster.lab.execute(node, ["mailha", "restore", BACKUP], timeout=60, check=False)
+    assert f"Kopano {version}, but {NEWER} is installed" in words(refused)
+    for name in cluster.nodes:
+        install(cluster, name, version)
+    cluster.run_runbook("restore.all", on=node, **{BACKUP: f"{BACKUP} --yes"})
     cluster.forget_mail()
-    for node in cluster.nodes:
-        install(cluster, node, version)
-
-    cluster.run_runbook("restore.files", on=files)
-    cluster.run_runbook("restore.database", on=database)
-    output = cluster.run_runbook("restore.accept", on=files)
-    assert f"Accepted: Kopano {version}" in output and f"still names {NEWER}" in output
-    for block in ("restore.start.crm", "restore.start.pcs"):
-        cluster.run_runbook(block, on=files)
-    await_kopano(cluster, files)
+    await_kopano(cluster, node)
     assert cluster.failures() == []
-    cluster.run("/bin/sh", "-ec", "rm -r /var/lib/kopano/.before-restore-*", node=files)
-    for node in (database, files):
-        cluster.run("rm", "-r", BACKUP, FILES, node=node)
+    cluster.run("/bin/sh", "-ec", f"rm -r /var/lib/*/.before-restore-* {BACKUP} {FILES}", node=node)
 
 
 def await_kopano(cluster: ServingCluster, node: str) -> None:

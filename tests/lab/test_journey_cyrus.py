@@ -14,8 +14,9 @@ from bare_machines import answer, answer_until_restart, drill, log_in, prompts
 from cyrus_disk import INDEX, TEAR
 from cyrus_site import PASSWORD, USER, has_old_mail, message_arrives, single_server
 from foreign_server import ForeignServer
-from journeys import back_up, healthy, messages_to, repeat_until_success, succeed, switch_over
+from journeys import healthy, messages_to, repeat_until_success, succeed, switch_over
 from mirrored import active, other, task
+from restoring import DIRECTORY, extract, save
 from waiting import wait_for
 from whole_sites import check, sh, succeeds
 
@@ -277,9 +278,16 @@ def test_guards_keep_cyrus_from_starting_on_the_standby(lab):
     assert not succeeds(lab, standby, "systemctl is-active cyrus-imapd")
 
 
-def test_backup_contains_the_mailboxes(lab):
-    assert re.search(r"data/cyrus/.*/1\.$", back_up(lab, healthy(lab)), re.M)
-
-
 def test_no_acknowledged_message_is_lost(traffic):
+    traffic.require_all()
+
+
+def test_restore_on_the_pair_brings_deleted_messages_back(lab, traffic):
+    node = healthy(lab)
+    extract(lab, node, save(lab, node))
+    client = log_in(lab, USER, PASSWORD)
+    client.select("INBOX")
+    client.store("1:*", "+FLAGS", r"\Deleted")
+    assert client.expunge()[0] == "OK" and client.select("INBOX")[1] == [b"0"]
+    succeed(lab, node, "restore", DIRECTORY, "--yes")
     traffic.require_all()

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from bare_machines import drill, log_in, message_arrives, set_up_unattended
-from journeys import messages_to
+from journeys import messages_to, succeed
 from mailserver.sites import FOR_SCHOOL, PASSWORD, SCHOOL
+from restoring import DIRECTORY, extract, lose_everything, save
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
 
@@ -118,3 +119,14 @@ def test_command_of_the_manual_adds_dirsync_to_an_older_pair(lab):
 
 def test_no_acknowledged_message_is_lost(traffic):
     traffic.require_all()
+
+
+def test_one_command_restores_the_site_after_both_machines_and_the_disk_are_lost(lab, traffic):
+    archive = save(lab, "alice", "--stop")
+    lose_everything(lab)
+    extract(lab, "alice", archive)
+    succeed(lab, "alice", "restore", DIRECTORY, "--pair-is-gone", "--yes")
+    traffic.require_all()
+    log_in(lab, "bert", "changed")
+    message_arrives(lab, "restored", "carl@town.example", "carl", PASSWORD)
+    assert "far@elsewhere.example" in sh(lab, "alice", "exim4 -bp")

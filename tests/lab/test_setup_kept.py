@@ -16,7 +16,7 @@ from bare_machines import ADDRESS, booted, let_in, message_arrives, set_up_unatt
 from journeys import healthy, succeed
 from kept_addresses import BOTH, NEW, SECOND, configure_network, holders, restart, sources
 from kopano.provision import USERS
-from mailha.tasks.setup.steps.kept import SCRIPT, UNIT
+from mailha.steps.address_unit import SCRIPT, UNIT
 from mirrored import query
 from twonode import network
 from twonode.plan import LAN

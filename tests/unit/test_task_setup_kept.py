@@ -25,7 +25,7 @@ from mailha.products.postfix.settings import MASTER_CF
 from mailha.services import contents
 from mailha.site import boot_addresses, model, watch_settings
 from mailha.site.docker import engine
-from mailha.steps import corosync, docker
+from mailha.steps import address_unit, corosync, docker
 from mailha.sync import hosts
 from mailha.tasks.setup.steps import kept
 
@@ -77,7 +77,9 @@ def test_all_addresses_float_and_only_the_bound_ones_are_required():
         site = model.read(alice)
     required = {address.ip: address.is_required for address in site.addresses}
     assert required == {ADDRESS: True, SECOND: True, UNUSED: False}
-    assert ADDRESS not in pair.alice.read(corosync.FILE) and not pair.alice.read(kept.UNIT_FILE)
+    assert ADDRESS not in pair.alice.read(corosync.FILE) and not pair.alice.read(
+        address_unit.UNIT_FILE
+    )
     line = f"{SECOND} lists.example.com"
     assert hosts.shared(pair.alice, contents.read(pair.alice), line, []) == [line]
     assert pair.run("switchover --yes").code == 0
@@ -138,7 +140,7 @@ def test_script_sets_the_source_address_of_containers():
     pair.alice.functions["docker.source_commands"] = docker.source_commands
     with pair.nodes() as nodes:
         assert not kept.KeepAddresses(model.Pair(site, *nodes), [ADDRESS]).apply()
-    start, stop = pair.alice.read(kept.SCRIPT).splitlines()[-3:-1]
+    start, stop = pair.alice.read(address_unit.SCRIPT).splitlines()[-3:-1]
     assert "!= start" in start and f"snat ip to {ADDRESS}" in start
     assert "!= stop" in stop and "delete table" in stop and "snat" not in stop
 
@@ -200,7 +202,7 @@ def test_postfix_whose_sendmail_would_fail_on_the_standby_is_refused():
 def test_undo_before_the_renumbering_removes_the_unit():
     pair = old_server()
     pair.run(SETUP)
-    assert pair.run(f"{SETUP} --undo").code == 0 and not pair.alice.read(kept.SCRIPT)
+    assert pair.run(f"{SETUP} --undo").code == 0 and not pair.alice.read(address_unit.SCRIPT)
     assert_serves(pair)
 
 

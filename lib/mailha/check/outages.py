@@ -40,6 +40,11 @@ def explain(situation: Situation, resource: Resource) -> Finding:
                        f"'{name}' is stopped for a backup", "Users get no mail.",
                        "wait for the backup to finish, or abort it with "
                        f"'systemctl stop {backup.UNIT}' on its node")
+    if situation.cib.by_id(backup.RESTORE_BAN) is not None:
+        return Finding(catalog.STOPPED, NOTE,
+                       f"'{name}' is stopped for a restore", "Users get no mail.",
+                       "on the node with the mail disk, 'mailha restore' continues it, and "
+                       "'mailha restore --undo' brings the previous data back")
     disabled = [candidate for candidate in needed if candidate.is_stopped]
     # If the mail server is disabled, the outage is intended.
     server = next((candidate

@@ -30,12 +30,14 @@ class PortFacts:
     listening: the tested ports on which the node listens for other machines.
     closed: the closed ports, by floating address.
     error: why the closed ports are unknown.
+    rules: the node's firewall as text, for a backup.
     """
 
     tested: list[int] = field(default_factory=list)
     listening: list[int] = field(default_factory=list)
     closed: dict[str, list[int]] = field(default_factory=dict)
     error: str = ""
+    rules: str = ""
 
 
 def collect(machine: Machine, site: Contents, *, is_active: bool) -> PortFacts:
@@ -47,6 +49,7 @@ def collect(machine: Machine, site: Contents, *, is_active: bool) -> PortFacts:
                                   if listener.port in facts.tested
                                   and not listener.address.startswith(("127.", "::1"))})
         rules, table = firewall.read(machine), closed_ports.table(machine, site.floating)
+        facts.rules = firewall.as_text(rules)
         facts.tested = sorted(set(facts.tested) - internal_ports(rules))
         if table and not is_active:
             rules.append(firewall.nft_rules(table))

@@ -259,14 +259,14 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
 
 
 def _query_nodes(machine: Machine, others: list[str]) -> dict[str, Facts | str]:
-    """Return the facts of other nodes, or the reason why they are missing; see _facts_of()."""
+    """Return the facts of other nodes, or the reason why they are missing; see facts_of()."""
     if not others:
         return {}
     with ThreadPoolExecutor(len(others)) as executor:
-        return dict(zip(others, executor.map(lambda node: _facts_of(machine, node), others)))
+        return dict(zip(others, executor.map(lambda node: facts_of(machine, node), others)))
 
 
-def _facts_of(machine: Machine, node: str) -> Facts | str:
+def facts_of(machine: Machine, node: str) -> Facts | str:
     """Return the facts of another node, or the reason why they are missing.
 
     The reason is "" if no answer is expected: the node is not paired with this one for config-sync,

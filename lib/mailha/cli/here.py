@@ -57,9 +57,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
                        if entry.endswith(".d")} - {""}
     if name in known_resources if name else known_resources:
         return 1
-    # After 'mailha setup --undo', the machine that kept the site counts as active, so that the
+    # After 'mailha setup --undo' or a restore, the single server counts as active, so that the
     # backup and certbot jobs that call this command keep running.
-    if machine.files.exists(contents.SINGLE_FILE):
+    if machine.files.exists(contents.SINGLE_FILE) or machine.files.exists(contents.RESTORED):
         return 0
     raise errors.Failed(f"no mailha resource {f'{name} ' if name else ''}is known on this node",
                         remedy="specify a resource that 'mailha guards show' lists; on a node "

@@ -47,7 +47,7 @@ def recipients(
         candidates += messages.addresses(machine, user)[:3]
     accepted: dict[str, str] = {}
     try:
-        with _connect(address) as client:
+        with connect(address) as client:
             client.mail("")
             for candidate in candidates:
                 if len(accepted) < 3 and client.rcpt(candidate).startswith("250"):
@@ -86,7 +86,7 @@ def send_test(
         "\r\nThis message tests a copy of the site. The copy is discarded.\r\n"
     )
     try:
-        with _connect(address) as client:
+        with connect(address) as client:
             client.deliver(recipient, message)
     except SmtpRefused as error:
         return _refused(error.smtp_code, error.smtp_error)
@@ -118,7 +118,7 @@ def _refused(code: int, reply: bytes | str) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def _connect(address: str) -> Iterator[SmtpClient]:
+def connect(address: str) -> Iterator[SmtpClient]:
     """Connect to this node's MTA. Try 127.0.0.1 first, because an MTA trusts that address most."""
     with contextlib.closing(SmtpClient("localhost.localdomain", SMTP_TIMEOUT)) as client:
         try:

@@ -38,6 +38,7 @@ HANDSHAKE_TIME = 0.1
 
 MAX_NETWORKS = 1000
 MAX_SOCKETS = 500
+MAX_TEXT_SIZE = 128 << 10
 
 _CLONE_NEWNET, _IP_FREEBIND = 0x40000000, 15
 _ROUTER = {4: "169.254.0.1", 6: "fe80::1"}
@@ -58,6 +59,15 @@ class Rules(NamedTuple):
 def nft_rules(text: str) -> Rules:
     """Return rules in the language of nft."""
     return Rules(["nft", "-f", "-"], text)
+
+
+def as_text(rules: Sequence[Rules]) -> str:
+    """Return rules for the administrator to read. A huge part, such as a block list, is omitted."""
+    text = ""
+    for part in rules:
+        text += f"# input of '{' '.join(part.command)}':\n"
+        text += part.text if len(part.text) <= MAX_TEXT_SIZE else "# omitted: it is too long\n"
+    return text
 
 
 def runs_firewalld(machine: Machine) -> bool:

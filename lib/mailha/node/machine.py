@@ -16,8 +16,9 @@ from mailha.node.systemd import Systemd
 class Machine:
     """The local machine, or a copy of a machine's files in a directory.
 
-    root: the directory that contains /proc, /sys, /run and all other files. Only tests use a root
-        other than "/". Signals, sockets and child processes always use the running kernel.
+    root: the directory that contains /proc, /sys, /run and all other files. It is "/", except in
+        tests and for reading a backup. Signals, sockets and child processes always use the running
+        kernel.
     clock: the monotonic and the wall clock.
     processes: the processes in our pid namespace.
     cgroups: the processes in each control group.

@@ -26,6 +26,9 @@ SINGLE_FILE = f"/etc/systemd/system/{SINGLE_UNIT}"
 the site after `mailha setup --undo`.
 """
 
+RESTORED, ISOLATED = "/var/lib/mailha/restore/opened", "/var/lib/mailha/restore/isolated"
+"""One of these files exists on a single server that `mailha restore` has made."""
+
 REHEARSAL = "/run/mailha/rehearsal"
 """Exists on a node while `mailha setup` is running the site there from a throwaway copy."""
 

@@ -18,7 +18,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
-from mailha.products.dumps import DUMPS
+from mailha.products.dumps import DUMPS, kind_of
 from mailha.services import contents
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
 from mailha.site import addresses
@@ -31,6 +31,9 @@ UNIT = "mailha-backup"
 
 DIRECTORY = "/var/backups/mailha/dumps"
 """The dumps are on the node's local disk, so that they take no space on the mail disk."""
+
+RESTORE_BAN = "mailha-restore"
+"""The constraint that keeps the services stopped during a restore. It does not expire."""
 
 CONFIGURATION = ("/etc", "/usr/local")
 
@@ -105,8 +108,8 @@ def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
               for disk in disks if not disk.is_stopped}
     for name, nodes in places.items():
         if not nodes or name in status.changing:
-            raise errors.Failed(f"'{name}' is {'moving' if nodes else 'not mounted on any node'}, "
-                                "so no backup was made", remedy="'mailha status' shows why")
+            raise errors.Failed(f"'{name}' is {'moving' if nodes else 'not mounted on any node'}",
+                                remedy="'mailha status' shows why")
     nodes = set().union(*places.values())
     if len(nodes) != 1:
         where = ", ".join(f"'{name}' on {min(place)}" for name, place in places.items())
@@ -124,19 +127,23 @@ def read_site_list(machine: Machine) -> Contents:
         return Contents()
 
 
-def mount_points(machine: Machine, disks: Sequence[Resource], site: Contents) -> dict[str, str]:
-    """Return each directory that the cluster has mounted, with its source if it is a bind mount."""
+def disk_points(machine: Machine, disks: Sequence[Resource]) -> dict[str, str]:
+    """Return those mount_points() that have a Filesystem resource."""
     def real(path: str) -> str:
         return os.path.realpath(machine.root + path)[len(machine.root):]
 
-    points = {real(disk.value("directory")): real(disk.value("device"))
-              if {"bind", "rbind"} & set(disk.value("options").split(",")) else ""
-              for disk in disks if disk.agent == FILESYSTEM and not disk.is_stopped}
+    return {real(disk.value("directory")): real(disk.value("device"))
+            if {"bind", "rbind"} & set(disk.value("options").split(",")) else ""
+            for disk in disks if disk.agent == FILESYSTEM and not disk.is_stopped}
+
+
+def mount_points(machine: Machine, disks: Sequence[Resource], site: Contents) -> dict[str, str]:
+    """Return each directory that the cluster has mounted, with its source if it is a bind mount."""
     # Leave out a directory of the site that is not mounted yet: the backup finds its data under
     # the mount point of the disk.
     mounted = mounts.mounts(machine).points()
     return {**{point: source for point, source in site.mounts.items() if point in mounted},
-            **points}
+            **disk_points(machine, disks)}
 
 
 def data(machine: Machine, points: dict[str, str]) -> list[str]:
@@ -208,17 +215,10 @@ def without(dumps: Sequence[DatabaseDump], names: Collection[str], warn: Callabl
         if name in present:
             continue
         problem = f"--no-dump: there is no database '{errors.printable(name)}'"
-        if not _can_name_a_database(name):
+        if not kind_of(name):
             raise errors.Failed(problem, remedy=listing)
         warn(f"{problem}; {listing}")
     return [dump for dump in dumps if dump.name not in names]
-
-
-def _can_name_a_database(name: str) -> bool:
-    for dump in DUMPS:
-        if any(fnmatch(f"{name}.service", pattern) for pattern in dump.units):
-            return True
-    return False
 
 
 def ban(services: Collection[str], until: float) -> str:
@@ -226,9 +226,19 @@ def ban(services: Collection[str], until: float) -> str:
 
     Unlike target-role it expires, so the mail services start again if this node dies.
     """
-    references = "".join(f'<resource_ref id="{name}"/>' for name in services)
-    return (f'<rsc_location id="{UNIT}"><resource_set id="{UNIT}-services">{references}'
-            f'</resource_set><rule id="{UNIT}-rule" score="-INFINITY">{ban_end(until)}</rule>'
+    return _ban(UNIT, services, ban_end(until))
+
+
+def restore_ban(services: Collection[str]) -> str:
+    """Return the constraint that bans these resources from all nodes until it is deleted."""
+    return _ban(RESTORE_BAN, services,
+                f'<expression id="{RESTORE_BAN}-all" attribute="#uname" operation="defined"/>')
+
+
+def _ban(name: str, services: Collection[str], condition: str) -> str:
+    references = "".join(f'<resource_ref id="{service}"/>' for service in services)
+    return (f'<rsc_location id="{name}"><resource_set id="{name}-services">{references}'
+            f'</resource_set><rule id="{name}-rule" score="-INFINITY">{condition}</rule>'
             "</rsc_location>")
 
 

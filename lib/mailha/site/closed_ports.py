@@ -30,7 +30,7 @@ HEADER = f"""\
 """
 
 # Declaring the table first makes its deletion succeed in any case.
-_DELETE = f"table {TABLE}\ndelete table {TABLE}\n"
+DELETE = f"table {TABLE}\ndelete table {TABLE}\n"
 
 
 def file_text(allowed: Mapping[str, Sequence[str]]) -> str:
@@ -108,7 +108,7 @@ def load(machine: Machine, floating: Sequence[str]) -> None:
     if not text:
         unload(machine)
         return
-    machine.children.run(["nft", "-f", "-"], stdin=(_DELETE + text).encode(), timeout=TIMEOUT)
+    machine.children.run(["nft", "-f", "-"], stdin=(DELETE + text).encode(), timeout=TIMEOUT)
     machine.files.make_directory(os.path.dirname(LOADED))
     machine.files.write_atomic(LOADED, b"")
 
@@ -116,5 +116,5 @@ def load(machine: Machine, floating: Sequence[str]) -> None:
 def unload(machine: Machine) -> None:
     """Delete the table, if it was loaded. Raises errors.MailhaError."""
     if machine.files.exists(LOADED):
-        machine.children.run(["nft", "-f", "-"], stdin=_DELETE.encode(), timeout=TIMEOUT)
+        machine.children.run(["nft", "-f", "-"], stdin=DELETE.encode(), timeout=TIMEOUT)
         machine.files.remove(LOADED)

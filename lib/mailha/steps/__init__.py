@@ -26,6 +26,7 @@ watchdog, witness   set up sbd as watchdog_config describes it; prepare a node f
 volumes             create the mirror and the file system, with disk, blocks and drbd
 proofs              what may be destroyed
 units               write the units' guards; stop and start the single server
+address_unit        the unit that gives a single server the addresses of its site
 cluster             simulate and apply a patch to the CIB
 transitions         wait until Pacemaker has acted on a change
 placement           move the mail services, and bring them back if they do not start

@@ -22,7 +22,7 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.copying import COPY_TIMEOUT, rsync
-from mailha.pair.node import Node
+from mailha.pair.node import Node, local
 from mailha.services import contents, guards
 from mailha.services.contents import Contents
 from mailha.site.model import Pair
@@ -31,7 +31,7 @@ from mailha.site.places import is_within
 from mailha.steps import host_names, skeleton
 from mailha.steps.state import Uncommitted
 from mailha.sync import accounts, hooks, node_identity, own_files, safe_paths, selection
-from mailha.sync.scanning import FILE, Scanner
+from mailha.sync.scanning import FILE, Scan, Scanner
 
 OVERWRITTEN = "/var/lib/mailha/before-setup"
 """Where the standby keeps the files that the first copy replaced or removed."""
@@ -103,6 +103,13 @@ def bound_files(
         if address and not peer.found_in(text) and not is_leftover(path):
             bound[path] = address
     return bound
+
+
+def files_with(machine: Machine, site: Contents, addresses: Sequence[str]) -> list[str]:
+    """Return the site's files that mention one of these addresses."""
+    wanted = node_identity.Identity("", addresses)
+    files = _copied_text_files(machine, site.to_json())
+    return [path for path, text in files if wanted.found_in(text)]
 
 
 @remote("configuration.node_specific_files")
@@ -215,7 +222,10 @@ def connected_servers(machine: Machine, prefix: Sequence[str] = ()) -> set[str]:
 @remote("configuration.selected")
 def selected_paths(machine: Machine, listed: str) -> list[str]:
     """Return the paths that are copied."""
-    scan = Scanner(machine, _select(machine, listed)).scan()
+    return _paths(Scanner(machine, _select(machine, listed)).scan())
+
+
+def _paths(scan: Scan) -> list[str]:
     large = [path for path, reason in scan.left_out.items() if reason.endswith("MiB")]
     return [*scan.entries, *large]
 
@@ -273,7 +283,7 @@ def _receive_accounts(machine: Machine, listed: str, text: str) -> list[str]:
 
 
 @remote("configuration.activate")
-def _activate(machine: Machine) -> None:
+def activate(machine: Machine) -> None:
     """Make the system use the files that have arrived."""
 
     def succeeds(argv: list[str]) -> bool:
@@ -307,7 +317,7 @@ def copy(pair: Pair, site: Contents) -> str:
     warnings += _conflicts(pair, listed, own)
     if failures:
         warnings.append(f"warning: cannot create {errors.join_names(failures)}")
-    standby.call(_activate, timeout=SCAN_TIMEOUT)
+    standby.call(activate, timeout=SCAN_TIMEOUT)
     return "\n".join(warnings)
 
 
@@ -315,7 +325,28 @@ def _copy_files(pair: Pair, site: Contents, own: dict[str, str]) -> None:
     """Copy all files but the standby's own. The files that they replace go to OVERWRITTEN."""
     active, standby, listed = pair.active, pair.standby, site.to_json()
     selected = active.call(selected_paths, listed=listed, timeout=SCAN_TIMEOUT)
-    suffix = _prepare_backup(standby)
+    options, paths = _prepare_copy(standby, site, selected, own)
+    # Owners are copied by name, because operating system accounts keep their own ids.
+    rsync(active, standby, options, "/", "/", stdin=paths, timeout=COPY_TIMEOUT)
+
+
+def copy_from_backup(
+    machine: Machine, directory: str, site: Contents, owners: Sequence[str]
+) -> None:
+    """Give this machine the files that a standby would get. owners: rsync's options for them."""
+    node, wanted = local(machine), selection.select_site(machine, site)
+    selected = _paths(Scanner(machine, wanted, below=directory).scan())
+    options, paths = _prepare_copy(node, site, selected, own_files.find(machine, wanted))
+    # A backup has no attributes for a parent directory such as /root.
+    command = ["rsync", *options, *owners, "--no-implied-dirs", "--", f"{directory}/", "/"]
+    node.run(command, stdin=paths, timeout=COPY_TIMEOUT)
+
+
+def _prepare_copy(
+    standby: Node, site: Contents, selected: list[str], own: dict[str, str]
+) -> tuple[list[str], str]:
+    """Make way for the selected paths. Return the options and the input of rsync."""
+    listed, suffix = site.to_json(), _prepare_backup(standby)
     kept = {*own, *selection.ancestors(own)}
     # rsync still copies the attributes of a directory in which it has a file to copy.
     selected = [path for path in selected if path not in kept and not is_within(path, own)]
@@ -323,10 +354,9 @@ def _copy_files(pair: Pair, site: Contents, own: dict[str, str]) -> None:
     standby.call(
         _make_way, listed=listed, paths=[*selected, *kept], links=links, timeout=SCAN_TIMEOUT
     )
-    # Owners are copied by name, because operating system accounts keep their own ids.
     options = ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args", "--checksum"]
     options += ["--force", "--backup", f"--backup-dir={OVERWRITTEN}", f"--suffix={suffix}"]
-    rsync(active, standby, options, "/", "/", stdin="\0".join(selected), timeout=COPY_TIMEOUT)
+    return options, "\0".join(selected)
 
 
 def _prepare_backup(standby: Node) -> str:

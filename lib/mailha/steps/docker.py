@@ -87,10 +87,6 @@ def for_rehearsal(machine: Machine) -> dict[str, list[str]]:
     queues: the patterns of the queue directories.
     """
     banners.wait(machine, service.READY_TIMEOUT)
-    networks = []
-    for network in engine.request(machine, "GET /networks"):
-        if network["Driver"] == "bridge":
-            networks += [block["Subnet"] for block in network["IPAM"]["Config"] or ()]
     running = [container for container in engine.containers(machine) if container.is_running]
     name_servers: set[str] = set()
     servers: set[str] = set()
@@ -104,11 +100,20 @@ def for_rehearsal(machine: Machine) -> dict[str, list[str]]:
         if name_servers.intersection(container.addresses) and not container.mail_ports
     ]
     return {
-        "networks": networks,
+        "networks": subnets(machine),
         "servers": sorted(servers - machine.sockets.local_addresses()),
         "resolvers": resolvers,
         "queues": sorted({glob.escape(queue) for _, queue in storage.queues(machine) if queue}),
     }
+
+
+def subnets(machine: Machine) -> list[str]:
+    """Return the subnets of the containers. Raises errors.Failed."""
+    networks = []
+    for network in engine.request(machine, "GET /networks"):
+        if network["Driver"] == "bridge":
+            networks += [block["Subnet"] for block in network["IPAM"]["Config"] or ()]
+    return networks
 
 
 def is_container(address: str, networks: Sequence[str]) -> bool:

@@ -27,10 +27,10 @@ class QueueMount(NamedTuple):
     options: str
 
 
-def _queue_mounts(node: Node) -> list[QueueMount]:
-    """Return the queue mounts in a node's /etc/fstab."""
+def listed(node: Node, file: str = FSTAB) -> list[QueueMount]:
+    """Return the queue mounts in a node's /etc/fstab, or in a copy of such a file."""
     queue_mounts = []
-    for line in (node.read(FSTAB) or "").splitlines():
+    for line in (node.read(file) or "").splitlines():
         fields = line.split()
         if len(fields) < 4 or fields[0].startswith("#"):
             continue
@@ -100,8 +100,8 @@ class CopyQueueMounts(Step):
 
     def _missing(self) -> list[QueueMount]:
         """Return the mounts that only the active node has."""
-        present = {mount.target for mount in _queue_mounts(self.node)}
-        missing = [mount for mount in _queue_mounts(self._active) if mount.target not in present]
+        present = {mount.target for mount in listed(self.node)}
+        missing = [mount for mount in listed(self._active) if mount.target not in present]
         return [mount for mount in missing if _is_mount_point(self._active, mount.target)]
 
     def _add(self, source: str, target: str, options: str) -> None:

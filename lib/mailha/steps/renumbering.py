@@ -64,6 +64,7 @@ class RenumberingJournal:
     primary: the new primary gids, by user.
     statoverride: the new text of dpkg's statoverride file.
     files: the affected files, or None before the scan.
+    spared: a directory whose files already have the new ids.
     """
 
     uids: dict[str, int]
@@ -72,6 +73,7 @@ class RenumberingJournal:
     primary: dict[str, int] = field(default_factory=dict)
     statoverride: str = ""
     files: list[FileOwner] | None = None
+    spared: str = ""
 
     def save(self, machine: Machine) -> None:
         """Write the journal to the disk."""
@@ -87,9 +89,10 @@ def blockers(machine: Machine, uids: dict[str, int], gids: dict[str, int]) -> li
 
 
 @remote("renumbering.renumber")
-def renumber(machine: Machine, uids: dict[str, int], gids: dict[str, int]) -> list[str]:
+def renumber(machine: Machine, uids: dict[str, int], gids: dict[str, int], spared: str = ""
+             ) -> list[str]:
     """Give users and groups new ids. Returns remarks for the administrator."""
-    return _run(machine, RenumberingJournal(uids, gids))
+    return _run(machine, RenumberingJournal(uids, gids, spared=spared))
 
 
 @remote("renumbering.resume")
@@ -219,7 +222,7 @@ def _restart_services(machine: Machine, units: list[str]) -> list[str]:
     return remarks
 
 
-def _local_files(machine: Machine) -> Iterator[tuple[str, os.stat_result]]:
+def _local_files(machine: Machine, spared: str) -> Iterator[tuple[str, os.stat_result]]:
     """Yield every file on the writable local file systems."""
     visible = {mount.mount_point: mount for mount in mounts.mounts(machine)}
     pending = [point for point, mount in visible.items() if point == "/" or (
@@ -228,6 +231,8 @@ def _local_files(machine: Machine) -> Iterator[tuple[str, os.stat_result]]:
         and not any(mounts.is_at_or_below(point, top) for top in CONTAINER_DIRECTORIES))]
     while pending:
         path = pending.pop()
+        if spared and mounts.is_at_or_below(path, spared):
+            continue
         with contextlib.suppress(FileNotFoundError, NotADirectoryError):
             status = os.lstat(machine.root + path)
             yield path, status
@@ -250,7 +255,7 @@ def _scan(machine: Machine, journal: RenumberingJournal) -> None:
         journal.statoverride = text if text != old_text else ""
     journal.files = []
     try:
-        for path, status in _local_files(machine):
+        for path, status in _local_files(machine, journal.spared):
             if status.st_uid in uids or status.st_gid in gids:
                 capability = b""
                 with contextlib.suppress(OSError):

@@ -14,7 +14,7 @@ from typing import Collection, Iterator, Sequence
 from mailha.cluster import boot_order
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.node import Node, NodeUnreachable
+from mailha.pair.node import Node, NodeUnreachable, local
 from mailha.services import contents, guards
 from mailha.services.contents import Contents
 from mailha.site import unit_guards
@@ -27,6 +27,9 @@ STOP_TIMEOUT = 900.0
 """Stop timeout, in seconds. A database needs time to write out what it holds in memory."""
 
 RELOAD_TIMEOUT = 120.0
+
+NATIVE_SYSTEMCTL = ("env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl")
+"""A systemctl that ignores an init script with the name of the unit."""
 
 RESUME_UNIT = "mailha-resume"
 
@@ -89,6 +92,28 @@ def properties(node: Node, names: Collection[str], *wanted: str) -> dict[str, di
     for name, block in zip(names, output.split("\n\n")):
         result[name] = dict(line.split("=", 1) for line in block.splitlines())
     return result
+
+
+@remote("units.enable")
+def enable(machine: Machine, names: Sequence[str]) -> None:
+    """Make units start at boot. A masked or missing unit is skipped; its start reports it."""
+    node = local(machine)
+    for name in names:
+        if _unit_file_state(node, name) == "enabled":
+            continue
+        # Enable an init script only if the service has no native unit.
+        enable = ["enable", "--quiet", "--no-reload", "--", name]
+        if not node.succeeds([*NATIVE_SYSTEMCTL, *enable]):
+            node.attempt(["systemctl", *enable])
+        if _unit_file_state(node, name) == "static":
+            node.run(
+                ["systemctl", "add-wants", "--quiet", "--no-reload", "multi-user.target", name]
+            )
+
+
+def _unit_file_state(node: Node, name: str) -> str:
+    """Return a state such as "enabled". systemctl's exit code only repeats it."""
+    return node.attempt(["systemctl", "is-enabled", name]).stdout.strip()
 
 
 def disable(node: Node, names: Collection[str]) -> list[str]:

@@ -60,9 +60,11 @@ def _rows(text: str, width: int) -> list[list[str]]:
     return [row for row in rows if len(row) == width and row[2].isdigit()]
 
 
-def read(node: Node) -> AccountFiles:
-    """Return the accounts of a node. Raises errors.Failed."""
-    return AccountFiles(node.run(["cat", "/etc/passwd"]), node.run(["cat", "/etc/group"]))
+def read(node: Node, backup: str = "") -> AccountFiles:
+    """Return the accounts of a node, or those of a backup on it. Raises errors.Failed."""
+    return AccountFiles(
+        *(node.run(["cat", f"{backup}/etc/{name}"]) for name in ("passwd", "group"))
+    )
 
 
 @dataclass
@@ -152,9 +154,9 @@ def _useradd(name: str, user: PasswdEntry, group: str) -> list[str]:
     return [*command, "--home-dir", user.home or "/", "--shell", user.shell, name]
 
 
-def plan(source: Node, standby: Node, *, may_renumber: bool = True) -> UserPlan:
+def plan(source: Node, standby: Node, *, may_renumber: bool = True, backup: str = "") -> UserPlan:
     """Return what CreateUsers will do. Changes nothing; raises errors.Failed if it cannot work."""
-    changes = compare(read(source), read(standby), may_renumber=may_renumber)
+    changes = compare(read(source, backup), read(standby), may_renumber=may_renumber)
     if changes.renumber:
         blockers = standby.call(renumbering.blockers, uids=changes.uids, gids=changes.gids)
         if blockers:
@@ -168,19 +170,27 @@ def plan(source: Node, standby: Node, *, may_renumber: bool = True) -> UserPlan:
 
 
 class CreateUsers(Step):
-    """Create the source's users and groups on the standby, and renumber those that differ."""
+    """Create the source's users and groups on the standby, and renumber those that differ.
+
+    backup: the directory on the source from which the accounts come. Its files keep their owners.
+    """
 
     title = "create the users and groups with the same ids"
     interruptible = False
 
-    def __init__(self, standby: Node, source: Node, *, may_renumber: bool = True) -> None:
+    def __init__(
+        self, standby: Node, source: Node, *, may_renumber: bool = True, backup: str = ""
+    ) -> None:
         super().__init__(standby)
         self._source = source
+        self._backup = backup
         self._may_renumber = may_renumber
 
     def done(self) -> bool:
         """Return True if all accounts match and no renumbering is unfinished."""
-        changes = compare(read(self._source), read(self.node), may_renumber=self._may_renumber)
+        changes = compare(
+            read(self._source, self._backup), read(self.node), may_renumber=self._may_renumber
+        )
         return not (changes.renumber or changes.commands or self.node.exists(renumbering.JOURNAL))
 
     def apply(self) -> str | None:
@@ -188,10 +198,16 @@ class CreateUsers(Step):
         remarks = []
         if self.node.exists(renumbering.JOURNAL):
             remarks += self.node.call(renumbering.resume, timeout=TIMEOUT)
-        changes = plan(self._source, self.node, may_renumber=self._may_renumber)
+        changes = plan(
+            self._source, self.node, may_renumber=self._may_renumber, backup=self._backup
+        )
         if changes.renumber:
             remarks += self.node.call(
-                renumbering.renumber, timeout=TIMEOUT, uids=changes.uids, gids=changes.gids
+                renumbering.renumber,
+                timeout=TIMEOUT,
+                uids=changes.uids,
+                gids=changes.gids,
+                spared=self._backup,
             )
         if changes.commands:
             # Some releases of useradd refuse a name such as anna@example.org without this option.

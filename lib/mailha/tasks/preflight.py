@@ -14,6 +14,7 @@ from mailha.common import errors
 from mailha.node import libraries
 from mailha.pair.node import Node, shell
 from mailha.pair.software import install_hint
+from mailha.services.contents import ISOLATED
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
 from mailha.steps import configuration, corosync
@@ -45,8 +46,13 @@ def release_of(node: Node) -> str:
 
 
 def require_tools(nodes: Sequence[Node]) -> None:
-    """Raise errors.Failed if a node lacks a program, or has a different release of mailha."""
+    """Raise errors.Failed if a node is isolated, lacks a program, or has another mailha."""
     for node in nodes:
+        if node.exists(ISOLATED):
+            raise errors.Failed(
+                f"{node.name} has a restored site that is still isolated",
+                remedy="run 'mailha restore --pair-is-gone' there, or install that machine again",
+            )
         missing = [package for program, package in TOOLS.items() if not node.has_program(program)]
         if not node.succeeds(shell(HAS_LXML)):
             python = node.attempt(shell(INTERPRETER)).stdout.strip().partition(" ")[0]

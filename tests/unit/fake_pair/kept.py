@@ -15,7 +15,7 @@ from fake_pair.registry import on, program, remote, run_unchanged, script
 
 from mailha.products import programs
 from mailha.products.postfix.settings import MASTER_CF
-from mailha.tasks.setup.steps import kept
+from mailha.steps import address_unit
 
 run_unchanged("kept.boot_files")
 
@@ -31,23 +31,23 @@ def add_aliases(machine):
 
 
 def _listed(machine):
-    return re.findall(r"(?m)^keep (\S+)/", machine.read(kept.SCRIPT))
+    return re.findall(r"(?m)^keep (\S+)/", machine.read(address_unit.SCRIPT))
 
 
-@on("start", kept.UNIT)
+@on("start", address_unit.UNIT)
 def add_addresses(machine):
     for ip in _listed(machine):
-        record = machine.read(kept.BOOT_RECORD) or ""
+        record = machine.read(address_unit.BOOT_RECORD) or ""
         if f"{ip} " not in record:
-            state = kept.PRESENT if ip in machine.sockets.addresses else kept.ABSENT
-            machine.write(kept.BOOT_RECORD, f"{record}{ip} {state}\n")
+            state = address_unit.PRESENT if ip in machine.sockets.addresses else address_unit.ABSENT
+            machine.write(address_unit.BOOT_RECORD, f"{record}{ip} {state}\n")
         if machine.pair.reach(ip) is machine.other:
-            machine.systemd.installed[kept.UNIT].active = "failed"
+            machine.systemd.installed[address_unit.UNIT].active = "failed"
         else:
             machine.sockets.addresses.add(ip)
 
 
-@program(kept.SCRIPT.rpartition("/")[2], "stop")
+@program(address_unit.SCRIPT.rpartition("/")[2], "stop")
 def remove_addresses(machine, command):
     machine.sockets.addresses.difference_update(_listed(machine))
 

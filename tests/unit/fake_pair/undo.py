@@ -17,7 +17,7 @@ run_unchanged(
     "dissolve.guarded_units",
     "dissolve.mounted_below",
     "single.write_drop_ins",
-    "single.enable_units",
+    "units.enable",
     "undo.restore_cluster_files",
 )
 

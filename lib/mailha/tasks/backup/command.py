@@ -22,13 +22,14 @@ from mailha.site.backup_target import TargetCheck
 from mailha.site.docker import engine
 from mailha.status.gather import View
 from mailha.steps import transitions
-from mailha.tasks import roles, task, unit
+from mailha.tasks import description, roles, task, unit
 from mailha.tasks.backup.backup_result import BackupRecorder
 from mailha.tasks.backup.plan import Backup, BackupPlan, plan_backup
 
 DESCRIPTION = """\
 Dump the databases, and run COMMAND with these paths as additional arguments:
-the site's data directories, the configuration, and the dumps. COMMAND inherits
+the site's data directories, the configuration, and the dumps with a description
+of the site for 'mailha restore'. COMMAND inherits
 your environment. It reads the files while they are in use, unless you specify
 --stop. On the standby the command does nothing. A failover or switchover
 aborts the backup. 'mailha status' shows the result."""
@@ -132,7 +133,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         task.require_shown(_outline(plan), _outline(current))
         plan = current or plan
     with recorder.running():
-        code = Backup(machine, plan, terminal.line).run(command, targets.check_process)
+        described = description.collect(machine, view, terminal.warn, is_stopped=options.stop)
+        code = Backup(machine, plan, described, terminal.line).run(command, targets.check_process)
         ending = f"{command[0]} {describe_exit(code)}"
         recorder.record("" if backup_programs.has_saved(calls, code) else ending)
     if code:

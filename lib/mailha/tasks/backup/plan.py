@@ -38,6 +38,8 @@ from mailha.site.backup import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
 from mailha.steps.transitions import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
+from mailha.tasks import description
+from mailha.tasks.description import Description
 
 BAN_DURATION = 120.0
 """How long the ban lasts unless it is renewed, in seconds.
@@ -129,7 +131,10 @@ def plan_backup(
 class Backup:
     """Runs a backup plan. Its methods raise errors.Failed and KeyboardInterrupt."""
 
-    def __init__(self, machine: Machine, planned: BackupPlan, say: Reporter) -> None:
+    def __init__(
+        self, machine: Machine, planned: BackupPlan, described: Description, say: Reporter
+    ) -> None:
+        self._description = described
         self._machine = machine
         self._plan = planned
         self._say = say
@@ -145,8 +150,12 @@ class Backup:
             self._prepare_directory()
             for database in self._plan.databases:
                 self._dump(database)
+                self._description.dumps[database.name] = description.digest(
+                    self._machine.root + database.file, self._check_and_renew_ban
+                )
             if self._plan.stopped:
                 self._stop_services()
+            description.write(self._machine, self._description)
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
             return self._run_in_scope([*command, *self._plan.paths], observe)
 
@@ -240,7 +249,7 @@ class Backup:
         machine.children.run(["rm", "-rf", machine.root + DIRECTORY], timeout=SERVING_TIMEOUT)
         machine.files.make_directory(DIRECTORY, 0o700)
         machine.files.write_atomic(
-            f"{DIRECTORY}/cib.xml", pacemaker.run_tool(machine, cib.QUERY, QUERY_TIMEOUT), 0o600
+            description.CIB, pacemaker.run_tool(machine, cib.QUERY, QUERY_TIMEOUT), 0o600
         )
 
     def _dump(self, database: DatabaseDump) -> None:

@@ -35,10 +35,10 @@ from mailha.site.docker import engine
 from mailha.site.model import PING, Pair
 from mailha.site.mounts_agent import REMOUNT
 from mailha.steps import cluster, docker, units, watchdog
+from mailha.steps.address_unit import ADDRESS_FUNCTIONS
 from mailha.steps.retiring import DisableUnits
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import addresses, routed, single
-from mailha.tasks.setup.steps.kept import ADDRESS_FUNCTIONS
 from mailha.tasks.setup.steps.single import SingleMachine
 
 RECORD = f"{DIRECTORY}/undo.json"

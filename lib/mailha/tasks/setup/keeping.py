@@ -21,7 +21,7 @@ from mailha.products import programs
 from mailha.site import senders
 from mailha.site.docker import engine
 from mailha.site.model import Pair
-from mailha.steps import corosync, docker, runner
+from mailha.steps import address_unit, corosync, docker, runner
 from mailha.steps.step import Step
 from mailha.sync import hosts
 from mailha.tasks.setup.consent import Postponed
@@ -47,7 +47,7 @@ class Keeping:
         self.ips = [ip for ip in pair.site.ips if ip in present]
         for ip in sorted(set(kept.held(node)) - set(self.ips)):
             raise errors.Failed(
-                f"{kept.UNIT} on {node.name} keeps {ip}, which is not among your answers",
+                f"{address_unit.UNIT} on {node.name} keeps {ip}, which is not among your answers",
                 remedy="answer with it again; or put it back into the network's configuration, "
                 f"restart {node.name}, and run 'mailha setup --undo'",
             )
@@ -73,9 +73,9 @@ class Keeping:
         if self.ips and not kept.held(self._node) and any(self._obstacles()):
             self._terminal.say(
                 f"The mail server keeps {errors.join_names(self.ips)}. First, setup binds outgoing "
-                f"mail to its present address, and installs {kept.UNIT}. Then it stops, and says "
-                f"how to change the network's configuration of {self._node.name}. That needs a "
-                "restart."
+                f"mail to its present address, and installs {address_unit.UNIT}. Then it stops, "
+                f"and says how to change the network's configuration of {self._node.name}. That "
+                "needs a restart."
             )
 
     def prepare(self) -> None:
@@ -108,7 +108,7 @@ class Keeping:
             return
         self._require_unused()
         name, states = self._node.name, kept.boot_states(self._node)
-        untested = [ip for ip in self.ips if states.get(ip) != kept.ABSENT]
+        untested = [ip for ip in self.ips if states.get(ip) != address_unit.ABSENT]
         doubt = f"only a boot can prove that {name} does not get {' and '.join(untested)} back"
         if not untested:
             self._terminal.say(f"{name} has booted without {errors.join_names(self.ips)}.")
@@ -139,7 +139,7 @@ class Keeping:
         """Yield the signs that a kept address still belongs to the machine."""
         node, states = self._node, kept.boot_states(self._node)
         for ip in self.ips:
-            if states.get(ip) == kept.PRESENT:
+            if states.get(ip) == address_unit.PRESENT:
                 yield f"{ip} came back when {node.name} booted, so both nodes could have it"
         for path, ip in node.call(kept.boot_files, ips=self.ips).items():
             yield f"{path} on {node.name} still assigns {ip}"
@@ -167,7 +167,7 @@ class Keeping:
         change += f": {files}." if files else ", and from any script that runs at boot."
         if networks := self._networks_without_own_address():
             change += f" Enter an unused address in {' and one in '.join(networks)} instead."
-        restart = f"Restart {name}. {kept.UNIT} keeps the mail arriving"
+        restart = f"Restart {name}. {address_unit.UNIT} keeps the mail arriving"
         if senders.is_bound_by_setup(self._pair.site.contents):
             restart += " and leaving as before."
         else:

@@ -36,9 +36,6 @@ BACKUP_DIRECTORY = "/var/backups/mailha"
 
 LISTEN_TIMEOUT = 300.0
 
-NATIVE_SYSTEMCTL = ("env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl")
-"""A systemctl that ignores an init script with the name of the unit."""
-
 UNIT_TEXT = f"""\
 # Made by 'mailha setup --undo'.
 [Unit]
@@ -232,7 +229,7 @@ class LeaveCluster(Step):
         """Disable each unit and its init script. Either one may be missing."""
         for unit in (boot.UNIT, "corosync-qdevice", "pacemaker", "corosync"):
             disable = ["disable", "--quiet", unit]
-            self.node.attempt([*NATIVE_SYSTEMCTL, *disable], timeout=units.RELOAD_TIMEOUT)
+            self.node.attempt([*units.NATIVE_SYSTEMCTL, *disable], timeout=units.RELOAD_TIMEOUT)
             self.node.attempt(["systemctl", *disable], timeout=units.RELOAD_TIMEOUT)
 
     def _archive_configuration(self) -> None:
@@ -310,28 +307,6 @@ def _write_drop_ins(machine: Machine, names: Sequence[str]) -> None:
         node.write(f"{guards.DIRECTORY}/{name}.d/{DROP_IN}", DROP_IN_TEXT)
 
 
-@remote("single.enable_units")
-def _enable_units(machine: Machine, names: Sequence[str]) -> None:
-    """Make units start at boot. A masked or missing unit is skipped; its start reports it."""
-    node = local(machine)
-    for name in names:
-        if _unit_file_state(node, name) == "enabled":
-            continue
-        # Enable an init script only if the service has no native unit.
-        enable = ["enable", "--quiet", "--no-reload", "--", name]
-        if not node.succeeds([*NATIVE_SYSTEMCTL, *enable]):
-            node.attempt(["systemctl", *enable])
-        if _unit_file_state(node, name) == "static":
-            node.run(
-                ["systemctl", "add-wants", "--quiet", "--no-reload", "multi-user.target", name]
-            )
-
-
-def _unit_file_state(node: Node, name: str) -> str:
-    """Return a state such as "enabled". systemctl's exit code only repeats it."""
-    return node.attempt(["systemctl", "is-enabled", name]).stdout.strip()
-
-
 class StartSite(Step):
     """Start the site with systemd, as each boot will do."""
 
@@ -349,7 +324,7 @@ class StartSite(Step):
         """Enable and start the units. Raises errors.Failed if a mail port stays closed."""
         single = self._single
         self.node.run(["mailha", "guards", "off", "--all"], timeout=units.STOP_TIMEOUT)
-        self.node.call(_enable_units, names=single.units, timeout=units.STOP_TIMEOUT)
+        self.node.call(units.enable, names=single.units, timeout=units.STOP_TIMEOUT)
         self.node.run(["sync"], timeout=units.STOP_TIMEOUT)
         self.node.run(["systemctl", "daemon-reload"], timeout=units.STOP_TIMEOUT)
         if units.start(self.node, [SINGLE_UNIT]):

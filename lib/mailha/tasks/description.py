@@ -1,0 +1,202 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What a backup says about its site: the facts that `mailha restore` cannot read from its files.
+
+The accounts with their ids, and the site list with the units, are in the backup's /etc.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import itertools
+import json
+import os
+import stat
+from dataclasses import asdict, dataclass, field, fields
+from typing import Any, Callable, Iterator
+
+from mailha.check import safety
+from mailha.common import errors
+from mailha.node import firewall
+from mailha.node.machine import Machine
+from mailha.pair.node import local
+from mailha.services.contents import Contents
+from mailha.site import backup, observation, survey
+from mailha.site.docker import engine, storage
+from mailha.site.packages import BASE
+from mailha.status.gather import View
+from mailha.steps import apt, docker, packages, rpm, skeleton
+
+FILE, CIB = f"{backup.DIRECTORY}/description.json", f"{backup.DIRECTORY}/cib.xml"
+FORMAT = 1
+MAX_SIZE = 256 << 20
+
+SAMPLE_SIZE = 200
+"""The number of directories of each path whose owners are recorded."""
+
+
+@dataclass
+class Description:
+    """A backup, and the machine that made it. A fact that is empty is unknown.
+
+    time: in seconds since 1970.
+    is_stopped: True if the services were stopped, so the databases' files are newer than the dumps.
+    paths: the arguments of the backup program.
+    points: the result of backup.mount_points().
+    sample: the uid, gid and mode of some directories.
+    dumps: the SHA-256 of each database's dump; "" for one that was left out.
+
+    software: the arguments of packages.NodeSoftware.
+    needed: the packages without which the site cannot run.
+    repositories, debconf: the files and the answers that install the packages.
+    base_units: the running units of the operating system, such as rsyslog, with their packages.
+    skeleton: the logs and directories outside the paths; see mailha.steps.skeleton.
+
+    firewalls: the rules of each node, as text.
+    closed: the site's ports that strangers could not reach, each with the networks that could.
+    queues, networks: the queue directories and the subnets of the containers.
+    """
+
+    node: str
+    time: float
+    paths: list[str]
+    points: dict[str, str]
+    is_stopped: bool = False
+    sample: dict[str, list[int]] = field(default_factory=dict)
+    dumps: dict[str, str] = field(default_factory=dict)
+    software: dict[str, Any] = field(default_factory=dict)
+    needed: list[str] = field(default_factory=list)
+    repositories: dict[str, Any] = field(default_factory=dict)
+    debconf: str = ""
+    base_units: dict[str, str] = field(default_factory=dict)
+    skeleton: list[Any] = field(default_factory=list)
+    firewalls: dict[str, str] = field(default_factory=dict)
+    closed: dict[str, list[str]] = field(default_factory=dict)
+    queues: list[str] = field(default_factory=list)
+    networks: list[str] = field(default_factory=list)
+
+
+def collect(
+    machine: Machine, view: View, warn: Callable[[str], None], *, is_stopped: bool
+) -> Description:
+    """Describe the running site. A fact that cannot be read must not prevent the backup."""
+    site = backup.read_site_list(machine)
+    resources = backup.resources(view.situation.cib, view.service.server)
+    points = backup.mount_points(machine, resources.disks, site)
+    paths = backup.paths(machine, resources.members, site, points)
+    result = Description(view.situation.here, machine.clock.wall(), paths, points, is_stopped)
+    result.dumps = {dump.name: "" for dump in backup.databases(machine, resources.members, site)}
+    if not site.group:
+        return result  # only the same cluster can restore this backup
+    for subject, add in (
+        ("packages", _add_software),
+        ("firewalls", _add_firewalls),
+        ("containers", _add_containers),
+    ):
+        try:
+            add(machine, view, site, result)
+        except errors.MailhaError as error:
+            warn(f"the backup does not describe the {subject} completely: {error}")
+    return result
+
+
+def _add_software(machine: Machine, view: View, site: Contents, result: Description) -> None:
+    node, timeout = local(machine), survey.INVENTORY_TIMEOUT
+    decisions = survey.existing_decisions(site, view.situation.cib, node.name)
+    inventory = survey.survey_node(node, **decisions).inventory
+    result.needed = sorted({*site.packages, *inventory.packages, *inventory.plugins})
+    result.software = node.call(
+        packages.list_software, timeout=timeout, machine_sources=inventory.reassigned
+    )
+    names, is_apt = list(result.software["packages"]), result.software["manager"] == "apt"
+    result.repositories = node.call(apt.repositories if is_apt else rpm.repositories)
+    if is_apt:
+        result.debconf = node.call(apt.debconf_selections, new=names, changed=names)
+        installed = result.software["packages"]
+        base = [name for name in names if installed[name]["kind"] == BASE]
+        result.base_units = {
+            unit.name: unit.package
+            for unit in inventory.staying
+            if unit.active and unit.package in base
+        }
+    for function in (skeleton.collect, skeleton.link_targets):
+        result.skeleton += node.call(function, timeout=timeout)
+
+
+def _add_firewalls(machine: Machine, view: View, site: Contents, result: Description) -> None:
+    for name in set(view.situation.status.online) - {result.node}:
+        facts = safety.facts_of(machine, name)
+        if not isinstance(facts, str):
+            result.firewalls[name] = facts.ports.rules
+    rules = firewall.read(machine)
+    result.firewalls[result.node] = firewall.as_text(rules)
+    ports = sorted(observation.public_ports(site) - engine.public_ports(site) - {survey.SMTP})
+    with contextlib.suppress(errors.Failed):  # some rules cannot be tested; the text has them
+        networks = firewall.named_networks(rules, 4)
+        closed = firewall.closed_ports(machine, rules, site.address, ports, networks)
+        if len(closed) < len(ports):  # otherwise the clients come in a way that was not tried
+            result.closed = {str(port): clients for port, clients in closed.items()}
+
+
+def _add_containers(machine: Machine, view: View, site: Contents, result: Description) -> None:
+    if engine.is_mail_server(site):
+        result.networks = docker.subnets(machine)
+        result.queues = sorted({queue for _, queue in storage.queues(machine) if queue})
+
+
+def _directories(top: str) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield a directory and those below it on the same file system, the upper ones first."""
+    pending, device = [top], None
+    for path in pending:
+        with contextlib.suppress(OSError):
+            status = os.lstat(path)
+            device = device or status.st_dev
+            if stat.S_ISDIR(status.st_mode) and status.st_dev == device:
+                yield path, status
+                with os.scandir(path) as entries:
+                    for entry in itertools.islice(entries, SAMPLE_SIZE):
+                        if entry.is_dir(follow_symlinks=False):
+                            pending.append(entry.path)
+
+
+def digest(file: str, poll: Callable[[], object] = lambda: None) -> str:
+    """Return the SHA-256 of a dump. poll: called after each 256 MiB. Raises errors.Failed."""
+    result = hashlib.sha256()
+    try:
+        with open(file, "rb") as dump:
+            while block := dump.read(1 << 20):
+                result.update(block)
+                if not dump.tell() % (256 << 20):
+                    poll()
+    except OSError as error:
+        raise errors.Failed(f"cannot read {file}: {error.strerror}") from None
+    return result.hexdigest()
+
+
+def write(machine: Machine, described: Description) -> None:
+    """Take the sample, and write FILE. Raises errors.Failed."""
+    for top in {*described.points, *described.paths}:
+        count = SAMPLE_SIZE if top in described.paths else 1
+        for path, status in itertools.islice(_directories(machine.root + top), count):
+            owner = [status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode)]
+            described.sample[path.removeprefix(machine.root)] = owner
+    text = json.dumps({"format": FORMAT, **asdict(described)})
+    machine.files.write_atomic(FILE, text.encode(), 0o600)
+
+
+def read(saved: Machine) -> Description:
+    """Return the description in an extracted backup. Raises errors.Failed."""
+    try:
+        members = json.loads(saved.files.read(FILE, MAX_SIZE))
+        if members["format"] != FORMAT:
+            raise errors.Failed(
+                f"{saved.root}{FILE} has format {members['format']}, but this release of mailha "
+                f"reads format {FORMAT}",
+                remedy="install the release that made the backup, or a later one",
+            )
+        return Description(**{known.name: members[known.name] for known in fields(Description)})
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        raise errors.Failed(
+            f"{saved.root}{FILE} is damaged: {error}",
+            remedy="extract the backup again; or delete that file, and restore without it",
+        ) from None

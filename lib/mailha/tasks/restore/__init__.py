@@ -1,0 +1,16 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The task `mailha restore`.
+
+extracted       the backup, and the checks that it is whole
+record          the plan of a restore, and how far it has come
+places          exchange the contents of the data directories; load the dumps
+queues          hold, copy and release queued messages
+on_pair         the checks and steps for a running pair
+on_machine      the same for a fresh machine, with software, isolation and address
+"""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine(
+    "restore a backup on the pair, or on a fresh machine", "after a failure", position=2
+)

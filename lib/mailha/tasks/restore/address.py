@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Give a restored server the floating addresses of its lost pair, or another address.
+
+The unit that adds them is the one that `mailha setup` expects of a server that keeps its address.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+
+from mailha.cluster.cib import all_resources
+from mailha.common import errors
+from mailha.node import editing, routes
+from mailha.node.machine import Machine
+from mailha.pair.node import CommandFailed, local
+from mailha.services.contents import Contents
+from mailha.site import address_files, address_move, closed_ports
+from mailha.site.docker import engine
+from mailha.steps import address_unit, configuration, docker
+from mailha.steps.address_unit import SCRIPT, TIMEOUT
+from mailha.tasks.restore.extracted import ExtractedBackup
+
+_STILL_ALIVE = "if a node of the pair is running, restore there, or power it off for good"
+
+
+def is_routed(saved: ExtractedBackup) -> bool:
+    """Return True if a provider has routed the main address to the active node."""
+    return any(resource.agent == address_move.AGENT for resource in all_resources(saved.cib))
+
+
+def choose(machine: Machine, saved: ExtractedBackup, new: str) -> list[str]:
+    """Return each ADDRESS/PREFIX that this machine can have, the main one first.
+
+    new: the address that replaces the main one, or "". Raises errors.Failed.
+    """
+    rows = local(machine).run(["ip", "-oneline", "address", "show", "scope", "global"])
+    networks = [ipaddress.ip_interface(row.split()[3]).network for row in rows.splitlines()]
+    chosen: list[str] = []
+    for ip in (new or saved.site.address, *saved.site.floating[1:]):
+        prefixes = [net.prefixlen for net in networks if ipaddress.ip_address(ip) in net]
+        if prefixes or not chosen and is_routed(saved):
+            chosen.append(f"{ip}/{min(prefixes, default=32)}")
+        elif not chosen:
+            raise errors.Failed(
+                f"{ip} is in no network of this machine",
+                remedy="name the site's new address with --address",
+            )
+    return chosen
+
+
+def require_unused(machine: Machine, site: Contents) -> None:
+    """Raise errors.Failed if an address of the pair answers. add() also asks by ARP."""
+    for ip in sorted(set(site.floating) - machine.sockets.local_addresses()):
+        if local(machine).succeeds(["ping", "-c", "1", "-W", "2", ip]):
+            raise errors.Failed(f"another machine has {ip}", remedy=_STILL_ALIVE)
+
+
+def add(machine: Machine, saved: ExtractedBackup, new: str) -> str:
+    """Add the addresses now and at each boot, and close the ports that were closed."""
+    node, chosen = local(machine), choose(machine, saved, new)
+    ips = [cidr.partition("/")[0] for cidr in chosen]
+    ip6 = saved.site.address6 if saved.site.address6 in ips else ""
+    site = saved.site._replace(address=ips[0], address6=ip6)
+    if node.exists(SCRIPT):  # from an interrupted run
+        node.attempt([SCRIPT, "stop"])
+    script = address_unit.SCRIPT_TEXT
+    for ip, cidr in zip(ips, chosen):
+        if ip not in machine.sockets.local_addresses():
+            script += address_unit.keep_line(cidr, routes.interface_for(machine, ip))
+    node.write(SCRIPT, f"{script}exit $status\n", 0o755)
+    try:
+        # The unit would keep trying, and take the address during the next failover of the pair.
+        node.run([SCRIPT, "start"], timeout=TIMEOUT)
+    except CommandFailed as error:
+        node.attempt([SCRIPT, "stop"])
+        raise errors.Failed(error.reason, remedy=_STILL_ALIVE) from None
+    if saved.closed_ports:
+        node.write(closed_ports.FILE, saved.closed_ports)
+        own = routes.addresses_of(machine, routes.interface_for(machine, ips[0]))
+        table = closed_ports.DELETE + closed_ports.table(machine, sorted({*ips, *own}))
+        script += address_unit.command_line("start", ["nft", table])
+    if engine.is_mail_server(site):
+        commands = docker.source_commands(machine, site.to_json())
+        script += "".join(map(address_unit.command_line, ("start", "stop"), commands))
+    node.write(SCRIPT, f"{script}exit $status\n", 0o755)
+    services = " ".join(unit.name for unit in site.units if unit.daemon)
+    node.write(address_unit.UNIT_FILE, address_unit.UNIT_TEXT.format(services=services))
+    for verb in ("enable", "restart"):
+        node.run(["systemctl", verb, "--quiet", address_unit.UNIT], timeout=TIMEOUT)
+    return _replace(machine, site, [ip for ip in saved.site.floating if ip not in ips])
+
+
+def _replace(machine: Machine, site: Contents, lost: list[str]) -> str:
+    """Take lost addresses out of setup's settings. Return a warning about the other files."""
+    if not lost:
+        return ""
+    texts = address_files.corrected_texts(machine, site.address, site.address6, lost)
+    for path, text in texts.items():
+        editing.rewrite(machine, path, text)
+    files = configuration.files_with(machine, site, lost)
+    return (
+        f"warning: the site no longer has {errors.join_names(lost)}; change the MX, A, PTR and SPF "
+        f"records{', and these files: ' if files else ''}{' '.join(files)}"
+    )

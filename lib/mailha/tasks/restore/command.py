@@ -1,0 +1,226 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha restore``: bring an extracted backup back, on the pair or on a fresh machine."""
+
+from __future__ import annotations
+
+import argparse
+import copy
+import ipaddress
+import time
+from typing import Union
+
+from mailha.agent.values import Invalid
+from mailha.common import errors
+from mailha.console.terminal import Terminal
+from mailha.node.files import failure
+from mailha.node.machine import Machine
+from mailha.pair.node import local
+from mailha.services.contents import RESTORED
+from mailha.site.places import matches
+from mailha.steps import corosync, runner
+from mailha.steps.step import Step
+from mailha.tasks import arguments, task, unit
+from mailha.tasks.restore import address, on_machine, places
+from mailha.tasks.restore.extracted import ExtractedBackup
+from mailha.tasks.restore.on_machine import MachineRestore
+from mailha.tasks.restore.on_pair import PairRestore
+from mailha.tasks.restore.record import RestoreRecord
+
+DESCRIPTION = """\
+Restore a backup of 'mailha backup' that you have extracted to DIRECTORY.
+
+On the active node of a pair, the data and the databases return to the backup.
+The present data are set aside; the queue and /etc are kept.
+
+A fresh machine becomes the single mail server, with the accounts, packages,
+configuration and data. It stays isolated, with its jobs off, until you use
+--pair-is-gone. So you can test a backup while the pair is running.
+
+Without DIRECTORY, the command continues the restore that has begun."""
+
+EPILOG = """\
+examples:
+  mailha restore /var/backups/restore
+  mailha restore /var/backups/restore --pair-is-gone"""
+
+AnyRestore = Union[PairRestore, MachineRestore]
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments to the parser."""
+    parser.add_argument("directory", nargs="?", metavar="DIRECTORY", help="the extracted backup")
+    parser.add_argument(
+        "--pair-is-gone",
+        action="store_true",
+        help="on a fresh machine: confirm that neither node will return; take the site's address, "
+        "send its queued mail, and run its jobs",
+    )
+    parser.add_argument(
+        "--address",
+        metavar="ADDRESS",
+        type=ipaddress.IPv4Address,
+        help="with --pair-is-gone: the IPv4 address that replaces the floating address",
+    )
+    parser.add_argument(
+        "--undo",
+        action="store_true",
+        help="on a pair: end an unfinished restore, and bring the previous data back",
+    )
+    parser.add_argument(
+        "--ignore",
+        metavar="NAME",
+        action="append",
+        default=[],
+        help="restore despite the refusal that offers this name; may be repeated",
+    )
+    arguments.add_task_options(parser)
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Root is required to write all mail."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Restore, or follow the restore that is running. Raises errors.Failed."""
+    is_pair = "<primitive" in (local(machine).read(f"{corosync.CIB}/cib.xml") or "")
+    _require_suitable(options, is_pair)
+    running = task.find_running(machine, options, lambda words: not options.undo)
+    restore: AnyRestore = PairRestore(machine) if is_pair else MachineRestore(machine)
+    begun = restore.unfinished()
+    if begun:
+        restore.record = copy.deepcopy(begun)
+    if options.in_unit:
+        _run_in_unit(machine, terminal, restore)
+        return
+
+    def prepare() -> None:
+        current = type(restore)(machine)  # the mail disk may have moved during the prompt
+        if current.unfinished() != begun:
+            task.require_shown([], ["another restore has run meanwhile"])
+        restore.save()
+
+    if running is None or begun is None:
+        try:
+            _plan(terminal, options, restore, begun)
+            runner.show(_steps(restore), terminal.line)
+            if not task.confirm(terminal, options):
+                return
+            running = unit.start(machine, ["restore"], prepare)
+        except OSError as error:
+            raise failure("use", str(error.filename), error) from None
+    task.follow(machine, terminal, running)
+    if isinstance(restore, MachineRestore):
+        _say_next_steps(machine, terminal, restore.record)
+        return
+    if not restore.record.is_undoing:
+        terminal.say(
+            f"The previous data are in {places.asides(restore.record)}. Delete them only when no "
+            "user misses a message: see /usr/share/doc/mailha/docs/restore.md."
+        )
+    task.show_final_status(machine, terminal)
+
+
+def _require_suitable(options: argparse.Namespace, is_pair: bool) -> None:
+    if options.address and not options.pair_is_gone:
+        raise Invalid("--address needs --pair-is-gone")
+    if is_pair and options.pair_is_gone:
+        raise errors.Failed(
+            "this machine is a node of a cluster",
+            remedy="omit --pair-is-gone; if the mail disk is lost, install the machine again",
+        )
+    if options.undo and not is_pair:
+        raise errors.Failed("--undo works only on a pair", remedy="install this machine again")
+
+
+def _plan(
+    terminal: Terminal,
+    options: argparse.Namespace,
+    restore: AnyRestore,
+    begun: RestoreRecord | None,
+) -> None:
+    """Check the backup, give the restore its record, and describe it. Changes nothing."""
+    if options.undo:
+        if not begun:
+            raise errors.Failed("no restore is unfinished, so nothing was changed")
+        restore.record.is_undoing = True
+    if begun and restore.record.is_undoing:
+        terminal.say("The unfinished restore is undone.")
+        return
+    if not options.directory and not begun:
+        raise Invalid("DIRECTORY is missing, and no restore is unfinished")
+    saved = ExtractedBackup(options.directory or restore.record.directory, options.ignore)
+    if begun and begun.identity == saved.identity:
+        saved.ignored = sorted({*begun.ignored, *options.ignore})
+    dumps = saved.dumps_to_load()
+    if begun and (begun.identity, begun.ignored) == (saved.identity, saved.ignored):
+        restore.record.directory = saved.directory
+        notes = [f"The restore of {saved.title} continues."]
+    elif begun and isinstance(restore, PairRestore):
+        raise errors.Failed(
+            "another restore is unfinished",
+            remedy="continue it with 'mailha restore', or end it with 'mailha restore --undo'",
+        )
+    else:
+        date, ignored = time.strftime("%F-%H%M%S"), sorted(set(saved.ignored))
+        restore.record = RestoreRecord(saved.directory, saved.identity, ignored, date, dumps)
+        notes = list(restore.plan(saved))
+    if not saved.is_described:
+        notes.append(
+            "warning: the backup has no description, as with mailha 1.0 and 1.1, so its owners and "
+            "its completeness cannot be verified. Its dumps are loaded; if it was made with "
+            "--stop, --ignore DATABASE uses the files, which are newer"
+        )
+    if isinstance(restore, MachineRestore):
+        # The confirmation counts for one run, until the machine has the address.
+        if "address" not in restore.record.done:
+            restore.record.is_opening = options.pair_is_gone
+            restore.record.address = str(options.address or "")
+        restore.require_safe(saved)
+    for note in notes:
+        terminal.say(note)
+
+
+def _steps(restore: AnyRestore) -> list[Step]:
+    record = restore.record
+    if isinstance(restore, PairRestore) and record.is_undoing:
+        return restore.undo_steps()
+    saved = ExtractedBackup(record.directory, record.ignored)
+    if saved.identity != record.identity:
+        raise errors.Failed(f"{record.directory} has changed", remedy="run the command again")
+    return restore.steps(saved)
+
+
+def _run_in_unit(machine: Machine, terminal: Terminal, restore: AnyRestore) -> None:
+    def recover(error: errors.MailhaError) -> str:
+        if isinstance(restore, PairRestore):
+            return restore.recover(error, terminal.line)
+        return str(error)
+
+    if isinstance(restore, PairRestore):
+        restore.hold_disks()
+    unit.run_steps(machine, lambda: _steps(restore), terminal.line, recover)
+
+
+def _say_next_steps(machine: Machine, terminal: Terminal, record: RestoreRecord) -> None:
+    terminal.say()
+    if not machine.files.exists(RESTORED):
+        terminal.say(
+            "The site is restored, and isolated: it answers only at 127.0.0.1, sends nothing, and "
+            f"runs no job. If both nodes are lost for good, keep {record.directory}, and run "
+            "'mailha restore --pair-is-gone'."
+        )
+        return
+    saved = ExtractedBackup(record.directory)
+    ip = record.address or saved.site.address
+    terminal.say(f"The site is restored, and serves at {ip} as a single server.")
+    items = []
+    if address.is_routed(saved):
+        items.append(f"Have your provider route {ip} to this machine.")
+    if files := matches(machine, f"{on_machine.DIRECTORY}/firewall-*"):
+        items.append(f"Give this machine a firewall. The old rules are in {' and '.join(files)}.")
+    items.append(
+        f"Run 'mailha setup' with a second machine, and with {ip} as the address. Until then there "
+        "are no alerts, and 'mailha backup' does not work."
+    )
+    terminal.items([(f"  {number}", item) for number, item in enumerate(items, 1)])

@@ -1,0 +1,189 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""An extracted backup. mailha never sees the archive, so it checks what the extraction has left."""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import os
+import stat
+import time
+from pathlib import Path
+from typing import Collection, Iterator
+
+from mailha.cluster import cib
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.node.packages import Version
+from mailha.products.catalog import PRODUCTS, mail_servers
+from mailha.products.dumps import kind_of
+from mailha.products.product import Product
+from mailha.services import release
+from mailha.site import backup, closed_ports
+from mailha.site.docker import engine
+from mailha.site.places import is_within, matches, read_text
+from mailha.tasks import description
+from mailha.tasks.description import Description
+
+AGAIN = "extract the whole backup again as root, into a new directory"
+
+VERSION = "version"
+"""The name for --ignore that lets a newer release convert the restored data."""
+
+
+class ExtractedBackup:
+    """The backup in a directory. The constructor and the checks raise errors.Failed.
+
+    ignored: the values of --ignore.
+    files: the backup as a machine, for reading.
+    identity: distinguishes it from other backups.
+    is_described: False for a backup of 1.0 or 1.1, whose description is derived from its files.
+    """
+
+    def __init__(self, directory: str, ignored: Collection[str] = ()) -> None:
+        self.directory, self.ignored = os.path.realpath(directory), ignored
+        self.files = Machine(self.directory)
+        if self.directory == "/" or not os.path.isfile(self.directory + description.CIB):
+            raise errors.Failed(
+                f"{directory} is not a whole backup of mailha: it lacks {description.CIB[1:]}",
+                remedy=f"name the directory that has the backup's etc and var, or {AGAIN}",
+            )
+        self.is_described = self.files.files.exists(description.FILE)
+        for name in self.files.files.names(backup.DIRECTORY):
+            _require_only_root_writes(f"{self.directory}{backup.DIRECTORY}/{name}")
+        main_file = description.FILE if self.is_described else description.CIB
+        self.identity = description.digest(self.directory + main_file)
+        self.cib = cib.parse(self.files.files.read(description.CIB, description.MAX_SIZE))
+        self.site = backup.read_site_list(self.files)
+        self.facts = description.read(self.files) if self.is_described else self._derive()
+
+    def _derive(self) -> Description:
+        resources = backup.resources(self.cib, mail_servers(self.cib)[-1].identifier)
+        points = {**self.site.mounts, **backup.disk_points(self.files, resources.disks)}
+        paths = [*backup.data(self.files, points), "/etc"]
+        made = os.stat(self.directory + description.CIB).st_mtime
+        names = [unit.name for unit in self.site.units if unit.daemon]
+        names += self.files.files.names(backup.DIRECTORY)
+        databases = filter(kind_of, (name.rpartition(".")[0] for name in names))
+        return Description("", made, paths, points, dumps=dict.fromkeys(databases, ""))
+
+    @property
+    def title(self) -> str:
+        """The backup in words."""
+        return f"the backup of {time.strftime('%F %H:%M', time.localtime(self.facts.time))}"
+
+    @property
+    def closed_ports(self) -> str:
+        """The text of closed_ports.FILE for a machine without a firewall, or ""."""
+        if self.facts.closed:
+            return closed_ports.file_text(self.facts.closed)
+        return read_text(self.files, closed_ports.FILE)
+
+    def has(self, path: str) -> bool:
+        """Return True if the backup has a directory, and no link leads to it."""
+        saved = self.directory + path
+        return os.path.isdir(saved) and os.path.realpath(saved) == saved
+
+    def refuse(self, name: str, problem: str, remedy: str, override: str) -> None:
+        """Raise errors.Failed unless --ignore has this name. override: what happens then."""
+        if name not in self.ignored:
+            raise errors.Failed(problem, remedy=f"{remedy}; or {override} with --ignore {name}")
+
+    def require_paths(self, paths: Collection[str]) -> Iterator[str]:
+        """Refuse missing paths and changed owners. Yield a warning for each small gap."""
+        for top in paths:
+            if "/." in top and is_within(top, self.facts.points) and top not in self.facts.points:
+                continue  # mailha's own files on the mail disk are not restored
+            sample = [path for path in self.facts.sample if is_within(path, [top])]
+            missing = [path for path in sample if not os.path.lexists(self.directory + path)]
+            # A few directories may have been deleted during the backup, or excluded from it.
+            if not os.path.lexists(self.directory + top) or len(missing) > len(sample) / 2:
+                lacking = errors.printable(min(missing, default=top))
+                self.refuse(top, f"the backup lacks {lacking}", AGAIN, "restore the rest")
+            if missing:
+                yield f"warning: the backup lacks {errors.printable(errors.join_names(missing))}"
+            for path in sorted(set(sample).difference(missing)):
+                status, (uid, gid, _) = os.lstat(self.directory + path), self.facts.sample[path]
+                if (status.st_uid, status.st_gid) != (uid, gid):
+                    problem = (
+                        f"{self.directory}{errors.printable(path)} has uid:gid {status.st_uid}:"
+                        f"{status.st_gid}, but was saved with {uid}:{gid}"
+                    )
+                    self.refuse(top, problem, f"{AGAIN} (tar needs --numeric-owner)", "keep that")
+
+    def dump_file(self, name: str) -> str:
+        """Return the path of a database's dump."""
+        kind = kind_of(name)
+        return f"{self.directory}{backup.DIRECTORY}/{name}.{kind.suffix if kind else ''}"
+
+    def dumps_to_load(self) -> list[str]:
+        """Refuse damaged dumps and live files. Return the databases that get their dumps."""
+        override = "use the database's files" + ("" if self.facts.is_stopped else " at your risk")
+        other = "use another backup"
+        if engine.is_mail_server(self.site) and not self.facts.is_stopped:
+            problem = "the containers may have been running during the backup, and have no dumps"
+            self.refuse("docker", problem, "use a backup that was made with --stop", override)
+        for name, digest in self.facts.dumps.items():
+            file = self.dump_file(name)
+            if not os.path.exists(file):
+                if digest or not self.facts.is_stopped:
+                    self.refuse(name, f"the backup has no dump of {name}", other, override)
+            elif description.digest(file) != digest if digest else not _is_complete(name, file):
+                self.refuse(name, f"{file} is damaged", f"{AGAIN}, or {other}", override)
+        if self.facts.is_stopped:
+            return []
+        return [name for name in self.facts.dumps if name not in self.ignored]
+
+    def newer_products(self, machine: Machine) -> dict[Product, Version]:
+        """Refuse software that must not open the data. Return that which will convert them."""
+        newer = {}
+        for path in own_files(self.files, self.facts.points, release.RECORD_FILE_NAME):
+            ran = release.parse(self.files.files.read(path), self.directory + path)
+            for product in PRODUCTS:
+                if product.agent.name == ran.software:
+                    with contextlib.suppress(errors.NotInstalled):  # the agent knows other places
+                        installed = product.installed_version(machine, backup.QUERY_TIMEOUT)
+                        if self._would_convert(product.name, installed, ran.version):
+                            newer[product] = installed
+        return newer
+
+    def _would_convert(self, name: str, installed: Version, saved: Version) -> bool:
+        problem = f"the backup has the data of {name} {saved}, but {installed} is installed"
+        if installed.older(saved):
+            raise errors.Failed(problem, remedy=f"update {name}, and run this command again")
+        if installed.newer_release(saved):
+            self.refuse(VERSION, problem, "install that release", "let it convert the data")
+        return installed.newer_release(saved)
+
+
+def own_files(machine: Machine, directories: Collection[str], name: str) -> list[str]:
+    """Return the files of this name that root has put near the top of some data directories."""
+    found = []
+    for directory in directories:
+        for depth in range(3):
+            found += matches(machine, f"{glob.escape(directory)}{'/*' * depth}/{name}")
+    files = {path: machine.root + path for path in found}
+    return [
+        path
+        for path, file in files.items()
+        if os.path.realpath(file) == file and os.stat(file).st_uid == os.geteuid()
+    ]
+
+
+def _require_only_root_writes(file: str) -> None:
+    """A backup brings programs and accounts, so whoever can change it can become root."""
+    for path in (Path(file), *Path(file).parents):
+        status = path.lstat()
+        is_open = status.st_mode & 0o022 and not status.st_mode & stat.S_ISVTX
+        if is_open or status.st_uid not in (0, os.geteuid()):
+            raise errors.Failed(
+                f"other users than root can change {path}",
+                remedy=f"{AGAIN} such as /var/backups/restore",
+            )
+
+
+def _is_complete(name: str, file: str) -> bool:
+    kind = kind_of(name)
+    with open(file, "rb") as dump:
+        dump.seek(max(0, os.path.getsize(file) - 1024))
+        return kind is not None and kind.ending.encode() in dump.read()

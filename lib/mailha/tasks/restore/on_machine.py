@@ -1,0 +1,245 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Make a single server from a backup, on a fresh machine.
+
+The machine gets what a standby would get, and the data. So it keeps its own name, network and keys,
+and gets neither the cluster's files nor the guards.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+from typing import Iterator
+
+from mailha.common import errors
+from mailha.pair.waiting import wait_until
+from mailha.products import programs
+from mailha.products.dumps import kind_of
+from mailha.products.postfix import integrity
+from mailha.products.postfix.agent import DEFAULT_QUEUE, INSTANCE, PLAIN
+from mailha.services import contents
+from mailha.services.contents import JOBS, MTA, RESTORED, Contents
+from mailha.site import observation, survey
+from mailha.site.docker import engine
+from mailha.site.places import ALWAYS_MOVING, is_within
+from mailha.steps import configuration, queue_mounts, skeleton, units, users
+from mailha.steps.step import Step
+from mailha.sync import accounts
+from mailha.sync.account_files import administrators
+from mailha.tasks.restore import address, isolation, places, queues, record, software
+from mailha.tasks.restore.extracted import ExtractedBackup
+from mailha.tasks.restore.record import Restore, RestoreRecord
+
+DIRECTORY = os.path.dirname(RESTORED)
+
+OPEN = "open"
+"""The key of the step that ends the isolation."""
+
+LISTEN_TIMEOUT = 120.0
+
+
+class MachineRestore(Restore):
+    """A restore on a machine without a cluster."""
+
+    def unfinished(self) -> RestoreRecord | None:
+        """Return the record of a restore that has begun."""
+        return record.read(DIRECTORY)
+
+    def save(self) -> None:
+        """Write the record."""
+        self.node.make_directory(DIRECTORY)
+        record.write(DIRECTORY, self.record)
+
+    def plan(self, saved: ExtractedBackup) -> Iterator[str]:
+        """Complete a new record. Yield what the administrator must know."""
+        self._require_fresh()
+        yield from saved.require_paths(saved.facts.paths)
+        if not saved.site.group:
+            raise errors.Failed(
+                f"the backup lacks {contents.FILE}, so the site's units and packages are unknown",
+                remedy="build the cluster again as before, and run this command on its active node",
+            )
+        self._choose_places(saved)
+        remedy = "mount a larger disk there, or extract the backup to another disk"
+        places.require_room(self.machine, self.record, remedy)
+        directories = " ".join(place.path for place in self.record.places)
+        yield f"This machine becomes the mail server of {saved.title}. Its data: {directories}"
+        changes = users.plan(self.node, self.node, backup=saved.directory)
+        if changes.renumber:
+            yield f"These accounts get new ids: {', '.join(changes.renumber)}."
+        yield from software.plan(self.machine, saved, self.record)
+        left = {*saved.site.machine, *saved.facts.software.get("snaps", ())}
+        if left := left.union(*saved.site.local.values()):
+            yield f"These belonged to a machine, and are not restored: {' '.join(sorted(left))}"
+        if not saved.facts.software:
+            yield (
+                "warning: the backup does not list all packages, and lacks the log paths and the "
+                "firewalls. Plugins such as dovecot-lmtpd or postfix-mysql may be missing. Install "
+                "them, and test the isolated site, before you use --pair-is-gone"
+            )
+
+    def _require_fresh(self) -> None:
+        ports = {listener.port for listener in self.machine.sockets.listeners()}
+        is_serving = ports & survey.MAILBOX_PORTS and not self.node.exists(contents.ISOLATED)
+        if is_serving or any(
+            map(self.node.exists, (RESTORED, contents.SINGLE_FILE, contents.FILE))
+        ):
+            raise errors.Failed(
+                "this machine already has a mail server, and is not in a running pair",
+                remedy="restore on a freshly installed machine",
+            )
+
+    def _choose_places(self, saved: ExtractedBackup) -> None:
+        points, shared = saved.facts.points, queues.shared(saved.cib)
+        spared = [*points, *points.values(), *shared, *saved.site.machine, saved.directory]
+        homes = users.read(self.node).users
+        keys = [f"{homes[name].home}/.ssh" for name in administrators(self.machine)]
+        spared += filter(os.path.exists, keys)
+        for path in ALWAYS_MOVING.intersection(points):  # the machine's own entries stay
+            own = set(self.machine.files.names(path)).difference(saved.files.files.names(path))
+            spared += [f"{path}/{name}" for name in own]
+        for path in filter(saved.has, sorted({*filter(places.has_data, points), *shared})):
+            target = DEFAULT_QUEUE if path in shared else path
+            place = places.new_place(self.machine, target, os.path.realpath(target), spared)
+            place.saved = path
+            self.record.places.append(place)
+
+    def require_safe(self, saved: ExtractedBackup) -> None:
+        """Raise errors.Failed unless this run can leave a living pair alone."""
+        if not self.record.is_opening:
+            isolation.require_possible(self.node)
+        elif not self.node.exists(RESTORED):
+            address.choose(self.machine, saved, self.record.address)
+            address.require_unused(self.machine, saved.site)
+
+    def steps(self, saved: ExtractedBackup) -> list[Step]:
+        """Return the steps. Accounts precede packages, which would take their ids."""
+        machine, site, step = self.machine, saved.site, self.step
+        steps = []
+        if not self.node.exists(RESTORED):
+            title = "keep the site's services and jobs from running"
+            steps.append(step("", title, lambda: isolation.hold(machine, site)))
+        create = users.CreateUsers(self.node, self.node, backup=saved.directory)
+        steps += [
+            step("accounts", create.title, create.apply),
+            step("packages", "install the packages", lambda: self._install(saved)),
+            step("configuration", "restore the configuration", lambda: self._configure(saved)),
+            places.copy_step(self, saved),
+            *places.exchange_steps(self, saved),
+            step(
+                "units", "create the log paths, and enable the units", lambda: self._enable(saved)
+            ),
+        ]
+        if not self.record.is_opening:
+            title = "start the services, without network and without jobs"
+            return [*steps, step("", title, lambda: self._start(saved))]
+        new = self.record.address
+        return [
+            *steps,
+            step("address", f"add {new or site.address}", lambda: address.add(machine, saved, new)),
+            step("queue", "queue the backup's waiting mail", lambda: self._copy_queues(saved)),
+            step(OPEN, "end the isolation", lambda: isolation.end(machine)),
+            step("", "start the services and the jobs", lambda: self._start(saved)),
+        ]
+
+    def _install(self, saved: ExtractedBackup) -> str:
+        remark = software.install(self.machine, saved, self.record)
+        saved.newer_products(self.machine)
+        return remark
+
+    def _configure(self, saved: ExtractedBackup) -> str:
+        machine, node, site = self.machine, self.node, saved.site
+        # The operating system's accounts keep their ids here.
+        old, new = users.read(node, saved.directory), users.read(node)
+        owners = ["--numeric-ids"]
+        for kind, before, now in (("user", old.uids, new.uids), ("group", old.gids, new.gids)):
+            changed = [name for name in before if now.get(name, before[name]) != before[name]]
+            pairs = ["0:0", *(f"{before[name]}:{now[name]}" for name in changed)]
+            owners.append(f"--{kind}map={','.join(pairs)}")
+        configuration.copy_from_backup(machine, saved.directory, site, owners)
+        # To setup, that directory would mean that this machine has been a standby.
+        node.run(
+            ["mv", "-T", "--backup=numbered", configuration.OVERWRITTEN, f"{DIRECTORY}/replaced"]
+        )
+        # The passwords and /etc/hosts come as from a peer, even if that had this machine's name.
+        export = {**json.loads(accounts.snapshot(saved.files, site)), "node": "", "keys": {}}
+        warnings = accounts.receive(machine, site, json.dumps(export))
+        node.remove(accounts.FILE, accounts.BASE)
+        if node.exists(programs.TRUSTED_TABLE):  # whoever gets a node's address could relay
+            node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
+        if node.has_program("locale-gen"):  # a database may need one of the site's locales
+            node.attempt(["locale-gen"], timeout=configuration.SCAN_TIMEOUT)
+        for name, rules in saved.facts.firewalls.items():
+            if rules:
+                node.write(f"{DIRECTORY}/firewall-{name}", rules, 0o600)
+        return "\n".join(warnings)
+
+    def _enable(self, saved: ExtractedBackup) -> str:
+        machine, node = self.machine, self.node
+        failures = skeleton.create(machine, saved.facts.skeleton)
+        configuration.activate(machine)
+        present = {mount.target for mount in queue_mounts.listed(node)}
+        for source, target, options in queue_mounts.listed(node, f"{saved.directory}/etc/fstab"):
+            if target not in present:
+                node.attempt(["mkdir", "-p", source, target])
+                if not node.succeeds(["mount", "-o", options, source, target]):
+                    failures.append(f"the mount of {source} at {target}")
+                node.edit(queue_mounts.FSTAB, "append", f"{source} {target} none {options},nofail")
+        names = list(itertools.chain(*_start_order(saved.site)))
+        # The packages have also enabled units that the site did not run.
+        units.disable(node, saved.site.guarded.keys() - names)
+        units.enable(machine, names)
+        places.remove_work(node, sorted({place.disk for place in self.record.places}))
+        return f"warning: cannot create {errors.join_names(failures)}" if failures else ""
+
+    def _copy_queues(self, saved: ExtractedBackup) -> None:
+        for queue in queues.in_backup(saved):
+            holders = [place for place in self.record.places if is_within(queue, [place.saved])]
+            for place in holders[-1:]:
+                target = place.source + queue.removeprefix(place.saved)
+                queues.copy(self.machine, saved.directory + queue, target)
+        integrity.rename_copied_messages(self.machine, units.STOP_TIMEOUT)
+
+    def _start(self, saved: ExtractedBackup) -> str:
+        """Start the units, and wait for the mail ports. A site that is open needs no record."""
+        machine, site, stages = self.machine, saved.site, _start_order(saved.site)
+        if not self.record.is_opening:
+            isolation.allow_local_use(machine, site, saved.facts.networks)
+            stages.pop()
+        failed = []
+        for names in filter(None, stages):
+            units.reset_failed(self.node, names)
+            failed += units.start(self.node, names)
+
+        def closed_ports() -> list[int]:
+            listening = {listener.port for listener in machine.sockets.listeners()}
+            return sorted(observation.public_ports(site) & engine.MAIL_PORTS - listening)
+
+        if not wait_until(LISTEN_TIMEOUT, lambda: not closed_ports()):
+            remedy = "'systemctl --failed' and the journal show why; then run 'mailha restore'"
+            if not self.record.is_opening:
+                remedy += f". A service that needs {site.address} or another host cannot start yet"
+            raise errors.Failed(
+                f"the data are restored, but nothing listens on port {min(closed_ports())}",
+                remedy=remedy,
+            )
+        if self.record.is_opening:
+            self.node.remove(f"{DIRECTORY}/{record.NAME}")
+        return "\n".join(f"warning: {name} did not start; see its journal" for name in failed)
+
+
+def _start_order(site: Contents) -> list[list[str]]:
+    """Return the units that start together. The MTA follows what it needs; the jobs are last."""
+    stages: list[list[str]] = [list(site.both), [], [], []]
+    databases, services, mta, jobs = stages
+    for unit in site.units:
+        if unit.part == JOBS:
+            jobs.append(unit.name)
+        elif unit.part == MTA or unit.name.startswith("postfix"):
+            mta += [unit.name, PLAIN] if unit.name == INSTANCE else [unit.name]
+        elif kind_of(unit.name.removesuffix(".service")):
+            databases.append(unit.name)
+        else:
+            services.append(unit.name)
+    return stages

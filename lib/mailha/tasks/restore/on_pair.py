@@ -1,0 +1,243 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Restore the data of a running pair. Its configuration and its queues stay.
+
+A ban that does not expire keeps the services stopped, so they never start on half of the data, even
+after a failover. If a step fails, the previous data return.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Iterator
+
+from mailha.cluster.cib import all_resources
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.pair.cluster import Cluster
+from mailha.products.catalog import in_cluster
+from mailha.products.dumps import kind_of
+from mailha.services import release
+from mailha.site import addresses, backup
+from mailha.site.docker import engine, storage
+from mailha.site.places import is_within
+from mailha.steps import runner, transitions, units, users
+from mailha.steps.runner import Reporter
+from mailha.steps.step import Step
+from mailha.tasks import roles
+from mailha.tasks.restore import places, queues, record
+from mailha.tasks.restore.extracted import ExtractedBackup
+from mailha.tasks.restore.record import Restore, RestoreRecord
+
+_COMPLETE = "complete"
+"""In the record: the data are whole, and the services may have started on them."""
+
+
+class PairRestore(Restore):
+    """A restore on the node that has the mail disks."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
+        self._view = view = roles.read_view(machine)
+        self._cib, self._cluster = view.situation.cib, Cluster(self.node)
+        self._resources = backup.resources(self._cib, view.service.server)
+        self._stopped = [*self._resources.services, *self._resources.jobs]
+        node = backup.node_with_disks(view.situation.status, self._resources.disks)
+        if node != view.situation.here:
+            raise errors.Failed(
+                f"{node} has the mail disk", remedy="extract the backup and run this command there"
+            )
+        self._site = backup.read_site_list(machine)
+        self._points = backup.mount_points(machine, self._resources.disks, self._site)
+        self._disks = sorted(point for point, source in self._points.items() if not source)
+
+    def unfinished(self) -> RestoreRecord | None:
+        """Return the record of a restore that has begun."""
+        if not os.path.lexists(f"{self._disks[0]}/{places.WORK}"):
+            return None
+        with places.own_directory(self._disks[0], places.WORK) as work:
+            return record.read(work)
+
+    def save(self) -> None:
+        """Write the record to the mail disk."""
+        with places.own_directory(self._disks[0], places.WORK) as work:
+            record.write(work, self.record)
+
+    def hold_disks(self) -> None:
+        """Make a failover end this process, which would otherwise write below the mount points."""
+        for disk in self._disks:
+            os.open(disk, os.O_DIRECTORY)
+
+    def plan(self, saved: ExtractedBackup) -> Iterator[str]:
+        """Complete a new record. Yield what the administrator must know."""
+        self._require_stoppable()
+        restored = [path for path in saved.facts.points if path in self._points]
+        restored = sorted(filter(places.has_data, restored))
+        yield from saved.require_paths(
+            [path for path in saved.facts.paths if is_within(path, restored)]
+        )
+        restored = list(filter(saved.has, restored))
+        self._require_same_site(saved, restored)
+        saved.newer_products(self.machine)
+        self.record.queues = self._present_queues(saved)
+        spared = [*self._points, *self._points.values(), *self._site.machine, saved.directory]
+        spared += [*self.record.queues, *queues.shared(self._cib)]
+        for path in restored:
+            if not is_within(path, [*self.record.queues, *queues.shared(self._cib)]):
+                source = self._points[path] or path
+                self.record.places.append(places.new_place(self.machine, path, source, spared))
+        places.require_room(self.machine, self.record, "enlarge the disk with 'mailha grow'")
+        yield (
+            f"These directories return to {saved.title}: {' '.join(restored)}. Mail that was "
+            "delivered later stays in the data that are set aside. The queue and /etc are kept. "
+            "Users get no mail while the services are stopped."
+        )
+        others = {*self._points, *saved.facts.points}.difference(restored)
+        if others := set(filter(places.has_data, others)):
+            yield (
+                "warning: these directories are not restored, because either the backup or the "
+                f"pair lacks them: {' '.join(sorted(others))}"
+            )
+
+    def _require_stoppable(self) -> None:
+        server = self._view.service.server
+        if server not in self._stopped:
+            raise errors.Failed(
+                f"stopping '{server}' would also unmount a disk",
+                remedy="order the disks before the services",
+            )
+        for name in sorted(set(self._cluster.status().unmanaged).intersection(self._stopped)):
+            raise errors.Failed(
+                f"'{name}' is unmanaged, so Pacemaker would not stop it",
+                remedy="end the maintenance",
+            )
+        if units.running(self.node, [f"{backup.UNIT}.service"]):
+            raise errors.Failed(
+                "a backup is running",
+                remedy=f"wait for it, or abort it with 'systemctl stop {backup.UNIT}'",
+            )
+
+    def _require_same_site(self, saved: ExtractedBackup, restored: list[str]) -> None:
+        remedy = "restore it on a fresh machine, and copy what you need from there"
+        if not restored:
+            raise errors.Failed("the backup has no directory of this pair", remedy=remedy)
+        present = backup.databases(self.machine, self._resources.members, self._site)
+        for name in sorted(saved.facts.dumps.keys() - {database.name for database in present}):
+            # The directory of another PostgreSQL release would take the present one's place.
+            if self._site.group and any(kind_of(name) is kind_of(other.name) for other in present):
+                raise errors.Failed(f"the backup is of {name}, which the pair lacks", remedy=remedy)
+        if saved.has("/etc"):
+            owners = {os.stat(saved.directory + path).st_uid for path in restored}
+            uids = users.read(self.node).uids
+            for name, uid in users.read(self.node, saved.directory).uids.items():
+                if uid in owners and uids.get(name, uid) != uid:
+                    raise errors.Failed(
+                        f"{name} has uid {uid} in the backup, but {uids[name]} here", remedy=remedy
+                    )
+
+    def _present_queues(self, saved: ExtractedBackup) -> list[str]:
+        known, running = queues.in_backup(saved), []
+        if engine.is_mail_server(self._site) and engine.is_running(self.machine):
+            running = [queue for _, queue in storage.queues(self.machine) if queue]
+        for queue in running:
+            if not saved.has(os.path.dirname(queue)) and any(queues.files(queue)):
+                problem = f"{queue} has messages, but the backup's containers have another queue"
+                saved.refuse("queue", problem, "wait until they have left", "leave them there")
+        return queues.find(self.machine, self._cib, [*known, *running])
+
+    def steps(self, saved: ExtractedBackup) -> list[Step]:
+        """Return the steps of the restore."""
+
+        def complete() -> None:
+            newer = saved.newer_products(self.machine)
+            for name, product in in_cluster(self._cib).items():
+                if product in newer:
+                    release.accept(self.machine, name, newer[product])
+            self._hold_queue()
+
+        steps = [places.copy_step(self, saved)]
+        if _COMPLETE not in self.record.done:
+            steps.append(self._stop_step())
+        steps += places.exchange_steps(self, saved)
+        title = "hold the queued mail, because the backup may lack its recipients"
+        return [*steps, self.step(_COMPLETE, title, complete), *self._last_steps()]
+
+    def undo_steps(self) -> list[Step]:
+        """Return the steps that bring the previous data back."""
+        node, begun = self.node, self.record
+        if "copy" not in begun.done:
+            return self._last_steps()[-1:]
+        steps = [] if "move-back" in begun.done else [self._stop_step()]
+        if places.SET_ASIDE in begun.done:
+            title = f"move the restored data to {places.asides(begun, places.UNDONE)}"
+            steps.append(
+                self.step("move-out", title, lambda: places.move_out(node, begun, places.UNDONE))
+            )
+        title = "bring the previous data back"
+        steps.append(self.step("move-back", title, lambda: places.move_back(node, begun)))
+        return [*steps, *self._last_steps()]
+
+    def recover(self, error: errors.MailhaError, say: Reporter) -> str:
+        """Undo a restore that has failed. Return the error, followed by the result."""
+        if self.record.is_undoing or _COMPLETE in self.record.done:
+            return str(error)
+        try:
+            self._require_disks()
+            self.record.is_undoing = True
+            self.save()
+            runner.run(self.undo_steps(), say)
+        except errors.MailhaError as outcome:
+            return f"{error}. After that: {outcome}. 'mailha status' shows how to continue"
+        return f"{error}. The pair has its previous data"
+
+    def _require_disks(self) -> None:
+        node = backup.node_with_disks(self._cluster.status(), self._resources.disks)
+        if node != self._view.situation.here:
+            raise errors.Failed(f"the mail disk has moved to {node}")
+
+    def _stop_step(self) -> Step:
+        def stop() -> None:
+            self._require_stoppable()
+            ban = backup.restore_ban(self._stopped)
+            self._cluster.modify(f"<configuration><constraints>{ban}</constraints></configuration>")
+            transitions.wait_for(self.node, self._stopped)
+            for name in filter(self._cluster.status().places.get, self._stopped):
+                raise errors.Failed(f"'{name}' did not stop", remedy="'mailha why' shows the cause")
+            self._require_disks()
+
+        return self.step("", "stop the services, the MTA and the jobs", stop)
+
+    def _hold_queue(self) -> None:
+        on_disk = [queue for queue in self.record.queues if is_within(queue, self._points)]
+        self.record.held += [name for _, _, name in queues.scheduled(on_disk)]
+        self.save()
+        queues.hold(on_disk)
+
+    def _last_steps(self) -> list[Step]:
+        floating = addresses.of_site(list(all_resources(self._cib)))
+        address = addresses.ip_of(floating[0]) if floating else "127.0.0.1"
+        return [
+            self.step("", "start the services", self._start),
+            self.step(
+                "release",
+                "release the mail for the users whom the site has",
+                lambda: queues.release(self.machine, self.record.held, address),
+            ),
+            self.step("", "clean up", lambda: places.remove_work(self.node, self._disks[::-1])),
+        ]
+
+    def _start(self) -> None:
+        server = self._view.service.server
+        for name in {failure.resource for failure in self._cluster.status().failures}:
+            if name in self._stopped:  # the previous data may have caused the failure
+                self._cluster.resource(name, "--cleanup")
+        self._cluster.delete("rsc_location", backup.RESTORE_BAN)
+        members = self._resources.members
+        transitions.wait_for(self.node, self._stopped, [member.identifier for member in members])
+        is_disabled = any(member.is_stopped for member in members if member.identifier == server)
+        if not self._cluster.locate(server) and not is_disabled and not self.record.is_undoing:
+            raise errors.Failed(
+                f"'{server}' does not start with the restored data",
+                remedy="fix the cause that 'mailha status' shows, and run 'mailha restore'; or "
+                "bring the previous data back with 'mailha restore --undo'",
+            )
+        self._require_disks()

@@ -1,0 +1,258 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Exchange the contents of the data directories, and load the dumps.
+
+The backup is first copied to WORK on the same file system, which only root can enter. After that,
+files are only renamed. So the services stop only briefly, a full disk changes nothing, and the same
+renames lead back. Users own many of these directories, so no link in them is followed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import glob
+import os
+import stat
+from typing import Collection, Iterator, Sequence
+
+from mailha.common import errors
+from mailha.node import mounts, space
+from mailha.node.machine import Machine
+from mailha.pair.copying import COPY_TIMEOUT
+from mailha.pair.node import CommandFailed, Node, local, shell
+from mailha.products.dumps import kind_of
+from mailha.products.postfix.ownership import MARK
+from mailha.services.data import MARKER, MIN_FREE
+from mailha.site.places import is_within
+from mailha.steps.state import MOVED
+from mailha.steps.step import Step
+from mailha.sync import generation, safe_paths, selection
+from mailha.tasks.restore import queues
+from mailha.tasks.restore.extracted import ExtractedBackup, own_files
+from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
+
+WORK, BEFORE, UNDONE = ".mailha-restore", ".before-restore-", ".undone-restore-"
+
+SET_ASIDE = "set-aside"
+"""The key of the step after which the directories have none of the previous data."""
+
+_OF_DISK = (WORK, BEFORE, UNDONE, MARK, MARKER, MOVED, generation.NAME, "lost+found")
+"""The beginnings of the names that belong to a disk, and not to the data on it."""
+
+_NAMES_PER_COMMAND = 200
+
+
+def new_place(machine: Machine, path: str, source: str, spared: Collection[str]) -> DataPlace:
+    """Return the place for a directory. spared: paths anywhere. Mounts are always spared."""
+    table = mounts.mounts(machine)
+    staying = {*spared, *own_files(machine, [path], generation.NAME)}
+    below = sorted(name for name in staying if name.startswith(f"{path}/"))
+    return DataPlace(path, path, table.find(source).mount_point, source, below)
+
+
+def has_data(point: str) -> bool:
+    """Return False for the mount point of a disk that only holds the sources of bind mounts."""
+    return not point.startswith("/var/lib/mailha")
+
+
+def require_room(machine: Machine, record: RestoreRecord, remedy: str) -> None:
+    """Raise errors.Failed unless each disk can hold the backup next to its present data."""
+    for disk in sorted({place.disk for place in record.places}):
+        saved = [record.directory + place.saved for place in record.places if place.disk == disk]
+        command = ["du", "-scB1", f"--exclude={BEFORE}*", f"--exclude={UNDONE}*", "--", *saved]
+        needed = int(local(machine).run(command, timeout=COPY_TIMEOUT).split()[-2])
+        needed += needed // 20 + MIN_FREE
+        [usage] = space.measure(machine, [disk], COPY_TIMEOUT)
+        if usage.free < needed:
+            raise errors.Failed(
+                f"{disk} has {space.format_size(usage.free)} free, but the backup needs "
+                f"{space.format_size(needed)} there",
+                remedy=remedy,
+            )
+
+
+def asides(record: RestoreRecord, prefix: str = BEFORE) -> str:
+    """Return the directories to which the data move, in words."""
+    disks = sorted({place.disk for place in record.places})
+    return errors.join_names([os.path.join(disk, prefix + record.date) for disk in disks])
+
+
+@contextlib.contextmanager
+def _opened(top: str, path: str = "") -> Iterator[str]:
+    """Yield a name for the directory at top + path that no user can redirect. Raises OSError."""
+    with safe_paths.parent(f"{top}/.", f"{path}/.") as (directory, _):
+        yield f"/proc/{os.getpid()}/fd/{directory}"
+
+
+@contextlib.contextmanager
+def own_directory(disk: str, name: str, mode: int = 0o700) -> Iterator[str]:
+    """Create a directory of root on a disk, and yield it as _opened() does."""
+    path = os.path.join(disk, name)
+    with contextlib.suppress(FileExistsError):
+        os.mkdir(path, mode)
+    status = os.lstat(path)
+    if status.st_uid != os.geteuid() or not stat.S_ISDIR(status.st_mode):
+        raise errors.Failed(f"{path} is not a directory of root", remedy="rename it")
+    with _opened(disk, f"/{name}") as directory:
+        if not os.path.samestat(status, os.stat(directory)):
+            raise errors.Failed(f"a user has just replaced {path}", remedy="rename it")
+        yield directory
+
+
+def _inside(place: DataPlace) -> str:
+    return place.source.removeprefix(place.disk.rstrip("/"))
+
+
+def _relative(place: DataPlace) -> list[str]:
+    return [path.removeprefix(place.path) for path in place.spared]
+
+
+def _mirror(model: str, top: str, path: str) -> None:
+    """Create top + path, with the owners and modes that protect the same path below `model`."""
+    for part in sorted({path, *selection.ancestors([path])} - {""}) if path else ():
+        with safe_paths.parent(f"{top}/.", part) as (directory, name), _opened(model, part) as old:
+            safe_paths.clone(f"{old}/.", directory, name)
+
+
+def _move_contents(node: Node, old: str, new: str, spared: Sequence[str], path: str = "") -> None:
+    """Move what old + path has to new + path, and replace nothing. spared: relative to `old`."""
+    with _opened(old, path) as source, _opened(new, path) as target:
+        moving = []
+        for entry in sorted(os.scandir(source), key=lambda entry: entry.name):
+            below = f"{path}/{entry.name}"
+            if below in spared or not path and entry.name.startswith(_OF_DISK):
+                continue
+            is_parent = any(name.startswith(f"{below}/") for name in spared)
+            if is_parent and entry.is_dir(follow_symlinks=False):
+                _mirror(source, target, f"/{entry.name}")
+                _move_contents(node, old, new, spared, below)
+            else:
+                moving.append(entry.path)
+        for first in range(0, len(moving), _NAMES_PER_COMMAND):
+            names = moving[first : first + _NAMES_PER_COMMAND]
+            node.run(["mv", "--backup=numbered", "-t", target, *names], timeout=COPY_TIMEOUT)
+
+
+def move_out(node: Node, record: RestoreRecord, prefix: str) -> None:
+    """Move the contents of each place to the directory with this prefix."""
+    for place in record.places:
+        # The mail user must get in, to import a mailbox. The directories below keep their modes.
+        with own_directory(place.disk, prefix + record.date, 0o755) as aside:
+            _mirror(place.disk, aside, _inside(place))
+            with _opened(place.disk, _inside(place)) as old, _opened(aside, _inside(place)) as new:
+                _move_contents(node, old, new, _relative(place))
+
+
+def move_back(node: Node, record: RestoreRecord) -> None:
+    """Undo move_out() with BEFORE, which may have been interrupted."""
+    for place in record.places:
+        if os.path.isdir(os.path.join(place.disk, BEFORE + record.date) + _inside(place)):
+            with (
+                own_directory(place.disk, BEFORE + record.date) as aside,
+                _opened(aside, _inside(place)) as old,
+                _opened(place.disk, _inside(place)) as new,
+            ):
+                _move_contents(node, old, new, _relative(place))
+
+
+def _copy(restore: Restore, saved: ExtractedBackup) -> None:
+    """Copy the backup to WORK, with empty queues."""
+    queued = queues.in_backup(saved)
+    for number, place in enumerate(restore.record.places):
+        patterns = [f"/{name}*" for name in _OF_DISK]
+        patterns += [glob.escape(path) for path in _relative(place)]
+        for queue in queued:
+            if is_within(queue, [place.saved]):
+                patterns.append(f"{glob.escape(queue.removeprefix(place.saved))}/*")
+        command = ["rsync", "-aHAXS", "--numeric-ids", "--delete", "--from0", "--exclude-from=-"]
+        with own_directory(place.disk, WORK) as work:
+            command += ["--", f"{saved.directory}{place.saved}/", f"{work}/{number}"]
+            reply = restore.node.attempt(command, stdin="\0".join(patterns), timeout=COPY_TIMEOUT)
+        if reply.code:
+            cause = errors.one_line(reply.stderr.partition("\n")[0])
+            raise errors.Failed(f"cannot copy {saved.directory}{place.saved}: {cause}")
+
+
+def _move_in(restore: Restore, saved: ExtractedBackup) -> None:
+    for number, place in enumerate(restore.record.places):
+        with own_directory(place.disk, WORK) as work, _opened(place.disk, _inside(place)) as new:
+            _move_contents(restore.node, f"{work}/{number}", new, _relative(place))
+            if is_within(place.saved, saved.facts.paths):
+                with safe_paths.parent(f"{new}/.", "/.") as (directory, name):
+                    safe_paths.clone(saved.directory + place.saved, directory, name)
+            elif place.saved in saved.facts.sample:  # the backup program got only its contents
+                uid, gid, mode = saved.facts.sample[place.saved]
+                os.chown(new, uid, gid)
+                os.chmod(new, mode)
+
+
+def _load(restore: Restore, saved: ExtractedBackup, name: str) -> None:
+    """Replace a database's restored files, which were copied while it ran, with its dump."""
+    node, kind = restore.node, kind_of(name)
+    assert kind is not None
+    variables = ["env", f"name={name}", f"instance={name.partition('@')[2]}"]
+    try:
+        found = node.run([*variables, *shell(kind.locate)]).splitlines()
+        directories = list(dict.fromkeys(os.path.realpath(path) for path in found))
+        for directory in directories or ["its directory"]:
+            if not any(_is_restored(place, directory) for place in restore.record.places):
+                raise CommandFailed(f"because {directory} has not come from the backup")
+        owner = node.run(["stat", "-c", "%U", directories[0]])
+        script = shell(f'cd "$1"\n{kind.load}', *directories)
+        command = ["runuser", "-u", owner, "--", *variables, *script]
+        node.script(
+            'file=$1; shift; exec "$@" <"$file"',
+            saved.dump_file(name),
+            *command,
+            timeout=COPY_TIMEOUT,
+        )
+    except CommandFailed as error:
+        raise errors.Failed(
+            f"cannot load the dump of {name} {error.reason}",
+            remedy=f"fix that; or restore with --ignore {name}, and load the dump yourself",
+        ) from None
+
+
+def _is_restored(place: DataPlace, directory: str) -> bool:
+    """Return True if a directory has only copies from the backup, and mailha's own files."""
+    for path in place.spared:
+        is_own = os.path.basename(path).startswith(_OF_DISK)
+        if is_within(directory, [path]) or is_within(path, [directory]) and not is_own:
+            return False
+    return is_within(directory, [place.path])
+
+
+def copy_step(restore: Restore, saved: ExtractedBackup) -> Step:
+    """Return the step that needs no stop of the services."""
+    return restore.step("copy", "copy the data from the backup", lambda: _copy(restore, saved))
+
+
+def exchange_steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
+    """Return the steps that follow copy_step(), while no service is running."""
+    record = restore.record
+
+    def set_aside() -> None:
+        for place in record.places:
+            os.makedirs(place.source, exist_ok=True)
+            # Only now have the containers' mounts gone.
+            mounted = mounts.mounts(restore.machine).below(place.path)
+            place.spared = sorted({*place.spared, *(mount.mount_point for mount in mounted)})
+        restore.save()
+        move_out(restore.node, record, BEFORE)
+
+    steps = [
+        restore.step(SET_ASIDE, f"move the present data to {asides(record)}", set_aside),
+        restore.step("move-in", "put the copy in their place", lambda: _move_in(restore, saved)),
+    ]
+    for name in record.dumps:
+        load = functools.partial(_load, restore, saved, name)
+        steps.append(restore.step(f"load {name}", f"load the dump of {name}", load))
+    return steps
+
+
+def remove_work(node: Node, disks: Sequence[str]) -> None:
+    """Delete WORK. It has only copies from the backup, and on a pair the record."""
+    for disk in disks:
+        with own_directory(disk, WORK) as work:
+            node.run(["find", f"{work}/", "-mindepth", "1", "-delete"], timeout=COPY_TIMEOUT)
+        os.rmdir(os.path.join(disk, WORK))

@@ -1,0 +1,142 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The queues of the MTA during a restore.
+
+A pair has delivered what the backup's queue holds, and its present queue has newer mail. On a fresh
+machine, nothing shows which of the backup's messages have left, and a duplicate is better than a
+loss.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import stat
+from typing import Collection, Iterator, Sequence
+
+from mailha.cluster.cib import Cib, all_resources
+from mailha.flow import delivery
+from mailha.node.machine import Machine
+from mailha.pair.copying import COPY_TIMEOUT
+from mailha.pair.node import local
+from mailha.products import programs
+from mailha.products.postfix import instances, postqueue
+from mailha.products.postfix.ownership import MAILDROP
+from mailha.products.postfix.product import PRODUCT as POSTFIX
+from mailha.products.postfix.queue import HELD
+from mailha.site.docker import engine, postfix
+from mailha.site.places import matches
+from mailha.sync import safe_paths
+from mailha.tasks.restore.extracted import ExtractedBackup
+
+_SCHEDULED = ("incoming", "active", "deferred")
+"""The queues whose messages Postfix would try to deliver."""
+
+
+def shared(cib: Cib) -> list[str]:
+    """Return the directory that Postfix's agent mounts as the queue, if there is one."""
+    values = [found.value("queue_dir") for found in all_resources(cib) if POSTFIX.runs(found)]
+    return [value.rstrip("/") for value in values if value]
+
+
+def find(machine: Machine, cib: Cib, of_containers: Collection[str]) -> list[str]:
+    """Return the directories with queued messages, on this machine or in a backup."""
+    tops = shared(cib)
+    if not tops and machine.files.exists(programs.POSTFIX_FILES[0]):
+        command = ["postconf", "-c", f"{machine.root}/etc/postfix", "-h", "queue_directory"]
+        tops = local(machine).attempt(command).stdout.split()
+    found = list(of_containers)
+    for top in tops:
+        found += [f"{top}/{name}" for name in (*_SCHEDULED, HELD, MAILDROP)]
+    for row in programs.TABLE:
+        found += matches(machine, *row.queues)
+    paths = {os.path.realpath(machine.root + path).removeprefix(machine.root) for path in found}
+    return sorted(path for path in paths if os.path.isdir(machine.root + path))
+
+
+def in_backup(saved: ExtractedBackup) -> list[str]:
+    """Return the backup's queue directories."""
+    of_containers = list(saved.facts.queues)
+    if engine.is_mail_server(saved.site) and not of_containers:
+        for point in saved.site.mounts:
+            for path, names, _ in os.walk(saved.directory + point):
+                parts = {*_SCHEDULED, HELD, MAILDROP}.intersection(names)
+                if parts.issuperset(_SCHEDULED):
+                    top = path.removeprefix(saved.directory)
+                    of_containers += [f"{top}/{name}" for name in parts]
+    return find(saved.files, saved.cib, of_containers)
+
+
+def files(queue: str) -> Iterator[tuple[str, int, str]]:
+    """Yield each file in a queue directory: its directory, a descriptor for that, and its name."""
+    for path, _, names, directory in os.fwalk(queue):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                if stat.S_ISREG(os.lstat(name, dir_fd=directory).st_mode):
+                    yield path, directory, name
+
+
+def scheduled(queues: Sequence[str]) -> Iterator[tuple[str, int, str]]:
+    """Yield each complete message that Postfix would deliver: as files(), but with its queue."""
+    for queue in queues:
+        if os.path.basename(queue) in _SCHEDULED and os.path.isdir(queue):
+            for _, directory, name in files(queue):
+                if os.lstat(name, dir_fd=directory).st_mode & stat.S_IXUSR:
+                    yield queue, directory, name
+
+
+def hold(queues: Sequence[str]) -> None:
+    """Do what `postsuper -h ALL` does. That cannot run in a stopped container."""
+    for queue, directory, name in scheduled(queues):
+        with safe_paths.parent("", f"{os.path.dirname(queue)}/{HELD}/{name}") as (held, _):
+            os.rename(name, name, src_dir_fd=directory, dst_dir_fd=held)
+
+
+def release(machine: Machine, identifiers: Collection[str], address: str) -> str:
+    """Release the held messages whose recipients the site still has. Return a warning."""
+
+    @functools.cache
+    def is_known(recipient: str) -> bool:
+        with contextlib.suppress(OSError, ValueError), delivery.connect(address) as client:
+            return client.send_envelope("", recipient)[3:10] not in (" 5.1.1 ", " 4.1.1 ")
+        return False
+
+    if not identifiers:
+        return ""
+    node, left, unknown = local(machine), set(identifiers), set()
+    running = instances.running(machine)
+    running += postfix.running(machine) if engine.is_running(machine) else []
+    advice = "postsuper -H ID"
+    for instance in running:
+        held = [mail for mail in postqueue.read(machine, instance) if mail.identifier in left]
+        released = {mail.identifier for mail in held}
+        for mail in held:
+            if not is_known(mail.recipient):
+                released.discard(mail.identifier)
+                unknown.add(mail.recipient)
+                advice = instance.advice("postsuper", "-H ID")
+        names = "".join(f"{name}\n" for name in released)
+        node.run(instance.command("postsuper", "-H", "-"), stdin=names, timeout=COPY_TIMEOUT)
+        node.attempt(instance.command("postqueue", "-f"))
+        left -= released
+    if not left:
+        return ""
+    recipients = ", ".join(map(repr, sorted(unknown))) or "its recipients"
+    return (
+        f"warning: mail stays on hold, because the site does not accept {recipients} now. Add "
+        f"these users, and run '{advice}' for {' '.join(sorted(left))}"
+    )
+
+
+def copy(machine: Machine, saved: str, queue: str) -> None:
+    """Copy the messages of a queue directory in the backup to that of a stopped MTA."""
+    paths = [f"{path}/{name}".removeprefix(saved) for path, _, name in files(saved)]
+    command = ["rsync", "-pog", "--numeric-ids", "--from0", "--files-from=-"]
+    if os.path.basename(queue) in _SCHEDULED:
+        # This is what `postsuper -r` does. With its old arrival time, a message could expire.
+        queue = f"{os.path.dirname(queue)}/{MAILDROP}"
+        command.append("--no-relative")
+    if paths:
+        with safe_paths.parent("", f"{queue}/.") as (directory, _):
+            command += ["--", f"{saved}/", f"/proc/{os.getpid()}/fd/{directory}/"]
+            local(machine).run(command, stdin="\0".join(paths), timeout=COPY_TIMEOUT)
