@@ -7,7 +7,6 @@ Messages arrive during the backups, and no acknowledged message may be missing a
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -17,6 +16,7 @@ from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mailserver.sites import FOR_OFFICE, INSTALL, OFFICE, PASSWORD
 from mirrored import LONG_TIMEOUT, Traffic, active, other, task
+from restoring import MANUAL
 from waiting import wait_for
 from whole_sites import sh, site, succeeds, wait_for_pair, wait_for_site, words
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.release
 
 ANNA, BERT = "anna@office.example", "bert@office.example"
 
-DOCS = Path(__file__).resolve().parents[2] / "docs"
+PAGE = MANUAL.with_name("backup.md")
 
 DUMPS = "/var/backups/mailha/dumps"
 RESTIC = "restic backup --host mail --one-file-system"
@@ -39,7 +39,7 @@ touch /run/saw-nothing
 
 def documented(word):
     """Return the manual's shell block that contains a word, adapted to this site."""
-    pages = (DOCS / "backup.md").read_text() + (DOCS / "restore.md").read_text()
+    pages = PAGE.read_text() + MANUAL.read_text()
     [block] = [block for block in re.findall(r"```sh\n(.*?)```", pages, re.DOTALL)
                if word in block]
     return block.replace("sftp:backup@vault:mail", "/var/backups/vault").replace(

@@ -9,17 +9,20 @@ import pytest
 
 from bare_machines import ADDRESS, STEPWISE, answer, drill, install_again, prompts
 from docker_site import (
+    ALICE,
     PROBE,
     compose_site,
     messages_to_both_addresses,
     reply_to_relaying,
     source_of_outgoing_mail,
 )
+from foreign_server import ForeignServer
 from journeys import healthy, succeed, switch_over
 from mailserver.sites import PASSWORD
 from mailserver.suites import STUDIO
 from mirrored import other, replace, task
 from newer_packages import add_repository, postinst, publish
+from restoring import DIRECTORY, extract, lose_everything, save
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, words
 
@@ -119,3 +122,55 @@ def test_update_may_restart_docker(lab, traffic):
 
 def test_no_acknowledged_message_is_lost(traffic):
     traffic.require_all()
+
+
+def in_postfix(lab, node, command):
+    return sh(lab, node, f"docker exec -i $(docker ps -q --filter publish=25) sh -c '{command}'")
+
+
+def queue_only(lab, node, subject):
+    """Leave one outgoing message in the queue."""
+    in_postfix(lab, node, f"postsuper -d ALL; echo Subject: {subject} | sendmail dora@x.example")
+    wait_for("the deferral", lambda: "deferred" in in_postfix(lab, node, "postqueue -j"))
+
+
+def flushed_subjects(lab, node, relay):
+    wait_for("an empty queue", lambda: not in_postfix(lab, node, "postqueue -f; postqueue -j"))
+    return relay.subjects()
+
+
+@pytest.fixture(scope="module")
+def archive(lab, traffic):
+    traffic.require_all()
+    queue_only(lab, healthy(lab), "old")
+    return save(lab, healthy(lab), "--stop")
+
+
+def test_restore_neither_drops_queued_mail_nor_sends_old_mail_again(lab, traffic, archive):
+    node = healthy(lab)
+    queue_only(lab, node, "new")
+    extract(lab, node, archive)
+    succeed(lab, node, "restore", DIRECTORY, "--yes")
+    with contextlib.closing(ForeignServer(lab)) as relay:
+        assert flushed_subjects(lab, node, relay) == ["new"]
+    traffic.require_all()
+
+
+def test_restore_on_a_fresh_machine_isolates_the_containers(lab, archive):
+    lose_everything(lab)
+    disk = "/dev/san-docker"
+    sh(lab, "alice", f"mkfs.ext4 -qF {disk}; mount -o X-mount.mkdir {disk} /data/docker")
+    extract(lab, "alice", archive)
+    assert "restored, and isolated" in succeed(lab, "alice", "restore", DIRECTORY, "--yes")
+    banner = "head -n 1 </dev/tcp/127.0.0.1/143 | grep OK"
+    wait_for("the banner", lambda: succeeds(lab, "alice", banner))
+    with pytest.raises(TimeoutError):
+        lab.connect(ALICE, 143, 3)
+
+
+def test_restored_containers_send_their_queue_from_the_floating_address(lab, traffic):
+    with contextlib.closing(ForeignServer(lab)) as relay:
+        succeed(lab, "alice", "restore", "--pair-is-gone", "--yes")
+        wait_for("the queued message", lambda: relay.subjects() == ["old"])
+    traffic.require_all()
+    assert source_of_outgoing_mail(lab, "alice") == ADDRESS

@@ -24,6 +24,7 @@ from mailha.site import backup, history, render
 from mailha.status.gather import View
 from mailha.tasks import roles
 from mailha.tasks.backup import plan as operation
+from mailha.tasks.description import Description
 
 DATABASE = group(disk("db", "/var/lib/mysql", "/dev/db"), primitive("sql", "ocf:heartbeat:mysql"),
                  name="database")
@@ -173,7 +174,7 @@ def test_ban_is_renewed_and_its_expiry_fails_the_backup(monkeypatch, pause, word
     begin = machine.clock.monotonic()
     monkeypatch.setattr(operation.pacemaker, "status", slow_stop)
     running = operation.Backup(machine, operation.BackupPlan("bob", [], [], [], ["imapd"], []),
-                               lambda line: None)
+                               Description("bob", 0, [], {}), lambda line: None)
     if words:
         with pytest.raises(errors.Failed, match=words):
             running._stop_services()
@@ -205,7 +206,8 @@ def test_backup_fails_if_the_disk_moves_during_the_program(tmp_path, monkeypatch
 
     def run(*command):
         plan = operation.BackupPlan("bob", ["/"], [str(tmp_path / "moved")], [], [], ["lib"])
-        return operation.Backup(machine, plan, lambda line: None).run(command)
+        described = Description("bob", 0, [], {})
+        return operation.Backup(machine, plan, described, lambda line: None).run(command)
 
     assert run("test", "-e") == 1 and not is_guarded
     with pytest.raises(errors.Failed, match="aborted, because Pacemaker is stopping 'lib' on bob"):

@@ -86,8 +86,7 @@ def test_script_replaces_whole_words_and_can_swap_names() -> None:
         "stonith_admin --confirm alice\n"
     script = runbooks.script("night.fencing")
     assert "\\-" not in script and "\\\n    -t" in script
-    assert runbooks.script("restore.stop.pcs", kopano="x").startswith(
-        "pcs resource disable kopano_services;")
+    assert runbooks.script("maintenance.back.pcs", standby="x") == "pcs node unstandby bob\n"
 
 
 @pytest.mark.parametrize("page", runbooks.PAGES)

@@ -13,6 +13,7 @@ from fake_pair.interruptions import abort, kill
 from fake_pair.registry import Command
 
 from mailha.check.next_start import StartProblem
+from mailha.node import firewall
 from mailha.node.commands import ChildResult
 from mailha.site import history
 from mailha.site.backup import DIRECTORY, UNIT
@@ -32,6 +33,7 @@ def scopes(monkeypatch):
         return SimpleNamespace(returncode=result.code, kill=lambda: None)
 
     monkeypatch.setattr(plan.subprocess, "Popen", run)
+    monkeypatch.setattr(firewall, "read", lambda machine: [])
 
 
 class Site:
@@ -107,7 +109,7 @@ def test_services_return_and_the_next_backup_succeeds(interrupt):
         assert bool(history.last_backup(site.alice).failure) == (site.pair.result.code != 0)
         site.saved.clear()
         assert site.pair.run(BACKUP).code == 0, site.pair.result
-        assert site.saved == [(["cib.xml", "mariadb.sql", "redis.rdb"], False)]
+        assert site.saved == [(["cib.xml", "description.json", "mariadb.sql", "redis.rdb"], False)]
         assert site.is_serving and not history.last_backup(site.alice).failure
     assert position > 5, site.pair.result
 

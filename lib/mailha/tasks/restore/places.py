@@ -41,6 +41,8 @@ _OF_DISK = (WORK, BEFORE, UNDONE, MARK, MARKER, MOVED, generation.NAME, "lost+fo
 
 _NAMES_PER_COMMAND = 200
 
+_WITH_INPUT = 'file=$1; shift; exec "$@" <"$file"'
+
 
 def new_place(machine: Machine, path: str, source: str, spared: Collection[str]) -> DataPlace:
     """Return the place for a directory. spared: paths anywhere. Mounts are always spared."""
@@ -190,22 +192,17 @@ def _load(restore: Restore, saved: ExtractedBackup, name: str) -> None:
     """Replace a database's restored files, which were copied while it ran, with its dump."""
     node, kind = restore.node, kind_of(name)
     assert kind is not None
-    variables = ["env", f"name={name}", f"instance={name.partition('@')[2]}"]
+    variables = [f"name={name}", f"instance={name.partition('@')[2]}"]
     try:
-        found = node.run([*variables, *shell(kind.locate)]).splitlines()
+        found = node.run(["env", *variables, *shell(kind.locate)]).splitlines()
         directories = list(dict.fromkeys(os.path.realpath(path) for path in found))
         for directory in directories or ["its directory"]:
             if not any(_is_restored(place, directory) for place in restore.record.places):
                 raise CommandFailed(f"because {directory} has not come from the backup")
         owner = node.run(["stat", "-c", "%U", directories[0]])
-        script = shell(f'cd "$1"\n{kind.load}', *directories)
-        command = ["runuser", "-u", owner, "--", *variables, *script]
-        node.script(
-            'file=$1; shift; exec "$@" <"$file"',
-            saved.dump_file(name),
-            *command,
-            timeout=COPY_TIMEOUT,
-        )
+        script = shell(kind.load, *directories)
+        command = ["runuser", "-u", owner, "--", "env", "-C", directories[0], *variables, *script]
+        node.script(_WITH_INPUT, saved.dump_file(name), *command, timeout=COPY_TIMEOUT)
     except CommandFailed as error:
         raise errors.Failed(
             f"cannot load the dump of {name} {error.reason}",

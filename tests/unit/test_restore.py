@@ -1,0 +1,220 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The checks of `mailha restore`, and its exchange of the data, on real directories."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from mailha.common import errors
+from mailha.node import packages
+from mailha.node.machine import Machine
+from mailha.services import release
+from mailha.site.backup import DIRECTORY
+from mailha.steps import runner
+from mailha.tasks import description
+from mailha.tasks.restore import places, queues
+from mailha.tasks.restore.extracted import ExtractedBackup
+from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
+
+CIB = """<cib><configuration><crm_config/><nodes><node id="1" uname="alice"/></nodes>
+<resources><group id="mail">
+<primitive id="disk" class="ocf" provider="heartbeat" type="Filesystem"><instance_attributes id="a">
+<nvpair id="b" name="directory" value="/mail"/><nvpair id="c" name="fstype" value="ext4"/>
+<nvpair id="d" name="device" value="/dev/sdb"/></instance_attributes></primitive>
+<primitive id="imap" class="ocf" provider="mailha" type="dovecot"/>
+</group></resources><constraints/></configuration></cib>"""
+
+DUMP = f"{DIRECTORY[1:]}/mariadb.sql"
+
+SAVED = {"anna/1": "saved", "bert/1": "saved", "state/db": "saved", "state/queue/active/A": "left"}
+PRESENT = {"anna/2": "today", "-carl/1": "today", "state/db": "today"}
+KEPT = {"state/queue/active/B": "waiting", ".mailha-sync-generation": "7"}
+
+
+def fill(top, files):
+    for name, text in files.items():
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
+        (top / name).write_text(text)
+
+
+def tree(top):
+    return {
+        str(file.relative_to(top)): file.read_text() for file in top.rglob("*") if file.is_file()
+    }
+
+
+@pytest.fixture
+def saved(tmp_path):
+    """The directory of an extracted live backup."""
+    umask, top = os.umask(0o022), tmp_path / "backup"
+    fill(top / "mail", {**SAVED, ".mailha-sync-generation": "1", ".before-restore-1/x": "older"})
+    fill(top, {description.CIB[1:]: CIB, DUMP: "-- Dump completed\n", "etc/passwd": ""})
+    described = description.Description("alice", 0, ["/mail", "/etc"], {"/mail": ""})
+    described.dumps = {"mariadb": description.digest(str(top / DUMP))}
+    described.queues = ["/mail/state/queue/active"]
+    description.write(Machine(str(top)), described)
+    yield top
+    os.umask(umask)
+
+
+def describe(top, **changes):
+    file = Path(f"{top}{description.FILE}")
+    file.write_text(json.dumps({**json.loads(file.read_text()), **changes}))
+
+
+def verify(top, *ignored):
+    backup = ExtractedBackup(str(top), ignored)
+    return [*backup.require_paths(backup.facts.paths), *backup.dumps_to_load()]
+
+
+def empty_mail(top):
+    shutil.rmtree(top / "mail")
+    (top / "mail").mkdir()
+
+
+@pytest.mark.parametrize(
+    "damage, message, name",
+    [
+        (lambda top: shutil.rmtree(top / "etc"), "lacks /etc", "/etc"),
+        (empty_mail, "lacks /mail/", "/mail"),
+        (lambda top: describe(top, sample={"/mail": [7, 7, 0]}), "--numeric-owner", "/mail"),
+        (lambda top: (top / DUMP).write_text("x\n-- Dump completed"), "is damaged", "mariadb"),
+        (lambda top: (top / DUMP).unlink(), "no dump of mariadb", "mariadb"),
+        (lambda top: describe(top, format=2), "has format 2", ""),
+        (lambda top: Path(f"{top}{description.FILE}").write_text("{"), "is damaged", ""),
+        (lambda top: shutil.rmtree(top / "var"), "not a whole backup", ""),
+        (lambda top: (top / DUMP).chmod(0o666), "other users than root", ""),
+        (lambda top: top.chmod(0o775), "other users than root", ""),
+    ],
+)
+def test_damaged_backup_is_refused(saved, damage, message, name):
+    assert verify(saved) == ["mariadb"]
+    damage(saved)
+    with pytest.raises(errors.Failed, match=message) as refusal:
+        verify(saved)
+    assert str(refusal.value).partition("--ignore ")[2] == name
+    if name:
+        assert ("mariadb" in verify(saved, name)) == (name != "mariadb")
+
+
+def test_mailbox_that_was_deleted_during_the_backup_is_only_a_warning(saved):
+    shutil.rmtree(saved / "mail/bert")
+    assert verify(saved) == ["warning: the backup lacks /mail/bert", "mariadb"]
+
+
+def test_older_dump_does_not_replace_the_files_of_a_stopped_database(saved):
+    describe(saved, is_stopped=True)
+    assert verify(saved) == []
+
+
+def test_backup_without_description_is_usable_unless_its_dump_is_cut_off(saved):
+    Path(f"{saved}{description.FILE}").unlink()
+    assert verify(saved) == ["mariadb"]
+    assert ExtractedBackup(str(saved)).facts.points == {"/mail": ""}
+    (saved / DUMP).write_text("CREATE DATA")
+    with pytest.raises(errors.Failed, match="is damaged"):
+        verify(saved)
+
+
+def test_other_release_does_not_open_the_data_unasked(saved, monkeypatch):
+    ran = release.Record("dovecot", packages.Version("2.3.19"), "alice", 0)
+    (saved / "mail" / release.RECORD_FILE_NAME).write_bytes(ran.content())
+
+    def converts(installed, *ignored):
+        monkeypatch.setattr(
+            "mailha.products.dovecot.product.DovecotProduct.installed_version",
+            lambda *arguments: packages.Version(installed),
+        )
+        return bool(ExtractedBackup(str(saved), ignored).newer_products(Machine()))
+
+    assert not converts("2.3.21") and converts("2.4.1", "version")
+    with pytest.raises(errors.Failed, match="--ignore version"):
+        converts("2.4.1")
+    with pytest.raises(errors.Failed, match="update Dovecot"):
+        converts("2.3.13", "version")
+
+
+class Exchange(Restore):
+    """The steps for /mail, whose source is DISK/mail. The power fails after `moves` renames."""
+
+    def __init__(self, saved, disk, moves=-1):
+        super().__init__(Machine())
+        self.saved, self.mail = ExtractedBackup(str(saved)), disk / "mail"
+        self.aside = disk / ".before-restore-today/mail"
+        fill(self.mail, {**PRESENT, **KEPT})
+        place = DataPlace("/mail", "/mail", str(disk), str(self.mail), ["/mail/state/queue/active"])
+        self.record = RestoreRecord(str(saved), "", [], "today", places=[place])
+        run, count = self.node.run, itertools.count()
+
+        def run_until_power_cut(argv, **options):
+            if argv[0] == "mv" and next(count) == moves:
+                raise KeyboardInterrupt
+            return "" if argv[0] == "sync" else run(argv, **options)
+
+        self.node.run = run_until_power_cut
+
+    def save(self):
+        """The record stays in memory."""
+
+    def finishes(self):
+        steps = [places.copy_step(self, self.saved), *places.exchange_steps(self, self.saved)]
+        try:
+            runner.run(steps, lambda line: None)
+        except KeyboardInterrupt:
+            return False
+        return True
+
+
+@pytest.mark.parametrize("moves", range(6))
+def test_interrupted_exchange_can_continue_or_go_back(saved, tmp_path, monkeypatch, moves):
+    monkeypatch.setattr(places, "_NAMES_PER_COMMAND", 1)
+    onward, back = (Exchange(saved, tmp_path / name, moves) for name in ("one", "two"))
+    assert not onward.finishes() and onward.finishes()
+    assert tree(onward.mail) == {"anna/1": "saved", "bert/1": "saved", "state/db": "saved", **KEPT}
+    assert tree(onward.aside) == PRESENT
+    assert not back.finishes()
+    if places.SET_ASIDE in back.record.done:
+        places.move_out(back.node, back.record, places.UNDONE)
+    places.move_back(back.node, back.record)
+    assert tree(back.mail) == {**PRESENT, **KEPT}
+
+
+def test_link_of_a_user_leads_nowhere(saved, tmp_path):
+    exchange, foreign = Exchange(saved, tmp_path / "disk"), tmp_path / "foreign"
+    (exchange.mail / "state").rename(foreign)
+    (exchange.mail / "state").symlink_to(foreign)
+    before = tree(foreign)
+    assert exchange.finishes() and tree(foreign) == before
+    (tmp_path / places.WORK).symlink_to(foreign)
+    with pytest.raises(errors.Failed, match="not a directory of root"):
+        places.remove_work(exchange.node, [str(tmp_path)])
+    assert tree(foreign) == before
+
+
+def test_private_data_stay_private_when_they_are_set_aside(saved, tmp_path):
+    exchange = Exchange(saved, tmp_path / "disk")
+    exchange.mail.chmod(0o710)
+    assert exchange.finishes() and exchange.aside.stat().st_mode & 0o777 == 0o710
+
+
+def test_database_outside_the_restored_data_is_not_emptied(saved, tmp_path, monkeypatch):
+    exchange = Exchange(saved, tmp_path / "disk")
+    exchange.record.dumps = ["mariadb"]
+    kind = places.kind_of("mariadb")._replace(locate=f"echo {tmp_path}", load="false")
+    monkeypatch.setattr(places, "kind_of", lambda name: kind)
+    with pytest.raises(errors.Failed, match="has not come from the backup"):
+        exchange.finishes()
+
+
+def test_old_queued_message_does_not_expire_at_once(tmp_path):
+    fill(tmp_path, {"old/deferred/A/A1": "mail", "new/maildrop/B": "local"})
+    os.utime(tmp_path / "old/deferred/A/A1", (1, 1))
+    queues.copy(Machine(), f"{tmp_path}/old/deferred", f"{tmp_path}/new/deferred")
+    assert tree(tmp_path / "new") == {"maildrop/A1": "mail", "maildrop/B": "local"}
+    assert (tmp_path / "new/maildrop/A1").stat().st_mtime > 1
