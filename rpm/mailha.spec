@@ -10,7 +10,7 @@
 %undefine __brp_mangle_shebangs
 
 Name:           mailha
-Version:        1.1.0
+Version:        1.2.0
 Release:        1%{?dist}
 Summary:        Pacemaker agents for highly available mail servers
 License:        GPL-2.0-or-later
@@ -149,6 +149,9 @@ fi
 %{_mandir}/man8/pacemaker-why.8*
 
 %changelog
+* Fri Jan 01 2027 mailha maintainers <maintainers@mailha.invalid> - 1.2.0-1
+- See CHANGELOG.md.
+
 * Wed Dec 30 2026 mailha maintainers <maintainers@mailha.invalid> - 1.1.0-1
 - See CHANGELOG.md.
 

@@ -28,4 +28,4 @@ The commands and the agents are the interface of mailha. These modules may chang
 Users rely on a dozen of the many timeouts. Each of those is marked: grep -rn Guarantee: lib
 """
 
-__version__ = "1.1.0"
+__version__ = "1.2.0"

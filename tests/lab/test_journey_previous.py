@@ -25,7 +25,7 @@ from whole_sites import check, sh, succeeds, wait_for_pair, words
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
-PREVIOUS_RELEASE = "75226eb2"
+PREVIOUS_RELEASE = "34698dcf"
 
 ANNA = "anna@town.example"
 NEW, NEW6, OUTSIDE6 = "198.51.100.120", "2001:db8::100", "2001:db8::1"

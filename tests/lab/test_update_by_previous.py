@@ -1,15 +1,20 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The previous release's own `mailha update` installs this release, which deletes its modules."""
+"""The previous release's own `mailha update` installs this release, which deletes its modules.
+
+This release then restores a backup of the previous one.
+"""
 
 import pytest
 
-from bare_machines import let_in, machines, set_up_unattended
+from bare_machines import let_in, machines, message_arrives, set_up_unattended
 from journeys import healthy, messages_to, succeed, switch_over
 from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
-from mailserver.sites import FOR_UPDATE, PASSWORD, TOWN
+from mailserver.sites import FOR_UPDATE, INSTALL, PASSWORD, TOWN
+from mirrored import task
+from restoring import DIRECTORY, extract, lose_everything, save
 from test_journey_previous import ANNA, PREVIOUS_RELEASE
 from twonode import package
-from whole_sites import sh
+from whole_sites import sh, subjects, words
 
 pytestmark = pytest.mark.release
 
@@ -19,19 +24,49 @@ OFFER = r"""mkdir /var/cache/offer; cd /var/cache/offer; mv /root/new.deb .
 echo "deb [trusted=yes] file:$PWD ./" >/etc/apt/sources.list.d/offer.list"""
 
 
-def test_pair_updates_itself_and_loses_no_message(image):
+@pytest.fixture(scope="module")
+def lab(image):
     with machines("up", lambda node, disk: None, disks={"mail": 256}, layers=(FOR_UPDATE,)) as lab:
         for node in lab.plan.nodes:
             lab.install(node, package.ensure(lab.plan.suite, commit=PREVIOUS_RELEASE))
         sh(lab, "alice", TOWN)
         let_in(lab)
         assert set_up_unattended(lab).returncode == 0
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def archive(lab):
+    """A backup that the previous release has made."""
+    message_arrives(lab, "saved", ANNA, ANNA, PASSWORD)
+    return save(lab, healthy(lab))
+
+
+def test_pair_updates_itself_and_loses_no_message(lab, archive):
+    for node in lab.plan.nodes:
+        lab.copy_in(node, "/root/new.deb", package.ensure(lab.plan.suite).read_bytes(), 0o644)
+        sh(lab, node, OFFER)
+    with messages_to(lab, ANNA, ANNA, PASSWORD) as traffic:
+        succeed(lab, healthy(lab), "update", "--yes")
         for node in lab.plan.nodes:
-            lab.copy_in(node, "/root/new.deb", package.ensure(lab.plan.suite).read_bytes(), 0o644)
-            sh(lab, node, OFFER)
-        with messages_to(lab, ANNA, ANNA, PASSWORD) as traffic:
-            succeed(lab, healthy(lab), "update", "--yes")
-            for node in lab.plan.nodes:
-                sh(lab, node, f"cmp {INSTALLED_SUMS} {CHECKOUT_SUMS}")
-            switch_over(lab, traffic, healthy(lab))
-            traffic.require_all()
+            sh(lab, node, f"cmp {INSTALLED_SUMS} {CHECKOUT_SUMS}")
+        switch_over(lab, traffic, healthy(lab))
+        traffic.require_all()
+
+
+def test_old_backup_is_restored_on_the_pair(lab, archive):
+    node = healthy(lab)
+    sh(lab, node, f"doveadm expunge -u {ANNA} mailbox '*' all")
+    extract(lab, node, archive)
+    succeed(lab, node, "restore", DIRECTORY, "--yes")
+    assert "saved" in subjects(lab, ANNA)
+
+
+def test_old_backup_is_restored_on_a_fresh_machine_as_the_warning_advises(lab, archive):
+    lose_everything(lab)
+    extract(lab, "alice", archive)
+    assert "does not list all packages" in words(task(lab, "alice", "restore", DIRECTORY, "--yes"))
+    sh(lab, "alice", f"{INSTALL} dovecot-lmtpd dovecot-sieve")
+    succeed(lab, "alice", "restore", "--pair-is-gone", "--yes")
+    message_arrives(lab, "restored", ANNA, ANNA, PASSWORD)
+    assert "saved" in subjects(lab, ANNA)
