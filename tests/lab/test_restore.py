@@ -41,7 +41,7 @@ runuser -u postgres -- psql -c "$change" calendar; redis-cli set contact Dora"""
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("rs", FOR_OFFICE, OFFICE + EXTRAS, mebibytes=2048) as lab:
+    with site("rs", FOR_OFFICE, OFFICE + EXTRAS, mebibytes=2048, disks={"spare": 64}) as lab:
         assert set_up_unattended(lab).returncode == 0
         yield lab
 
@@ -68,6 +68,12 @@ def queue(lab, node, subject, recipient):
     )
 
 
+def restore_until_the_dumps(lab):
+    log = "/run/mailha/task/log"
+    sh(lab, "alice", f"rm -f {log}; systemd-run --collect mailha restore {DIRECTORY} --yes")
+    sh(lab, "alice", f"until grep -s 'load the dump' {log}; do sleep 0.1; done")
+
+
 def has_contacts(lab, node, name):
     return sh(lab, node, CONTACTS).split() == [name, name, name, "1"]
 
@@ -84,6 +90,15 @@ def test_dump_that_cannot_be_loaded_brings_the_previous_data_back(lab, archive):
     assert subjects(lab, ANNA) == ["today"] and has_contacts(lab, healthy(lab), "Dora")
 
 
+def test_undo_brings_the_previous_data_back_after_a_killed_restore(lab, archive):
+    extract(lab, "alice", archive)
+    restore_until_the_dumps(lab)
+    sh(lab, "alice", "systemctl kill --signal=KILL mailha-task")
+    wait_for("the task's end", lambda: not succeeds(lab, "alice", "pgrep -f 'mailh[a] restore'"))
+    succeed(lab, "alice", "restore", "--undo", "--yes")
+    assert subjects(lab, ANNA) == ["today"] and has_contacts(lab, healthy(lab), "Dora")
+
+
 def test_power_cut_leaves_the_services_stopped(lab, archive):
     for node in lab.plan.nodes:
         extract(lab, node, archive)
@@ -92,14 +107,13 @@ def test_power_cut_leaves_the_services_stopped(lab, archive):
     queue(lab, "alice", "for a later user", BERT)
     queue(lab, "alice", "new", "dora@elsewhere.example")
     sh(lab, "alice", "sed -i /bert/d /etc/postfix/mailboxes; mailha sync push")
-    sh(lab, "alice", f"systemd-run mailha restore {DIRECTORY} --yes")
-    loading = "systemctl is-active mailha-task && grep 'load the dump' /run/mailha/task/log"
-    sh(lab, "alice", f": >/run/mailha/task/log; until {loading}; do sleep 0.1; done")
+    restore_until_the_dumps(lab)
     lab.poweroff("alice")
     wait_for("the disk", lambda: succeeds(lab, "bob", "crm_mon -1 | grep 'mounts.*Started bob'"))
     wait_for_pair(lab)
     assert "'mailha restore' continues it" in words(task(lab, "bob", "status"))
     assert not succeeds(lab, "bob", "pgrep -x 'dovecot|mariadbd|cron'")
+    assert "a restore is unfinished" in words(task(lab, "bob", "backup", "--", "true"))
 
 
 def test_other_node_finishes_and_keeps_the_present_queue(lab, relay):
@@ -144,6 +158,14 @@ def test_fresh_machine_stays_isolated_next_to_the_pair(lab, archive, relay):
     queue(lab, "alice", "test", "dora@elsewhere.example")
     sh(lab, "alice", "postsuper -d ALL")
     assert not relay.messages
+
+
+def test_same_machine_tests_another_backup_with_a_disk_for_one_mailbox(lab):
+    sh(lab, "alice", f"echo >>{DUMPS}/description.json; {RENAME}")
+    sh(lab, "alice", "mkfs.ext4 -q /dev/san-spare; mount /dev/san-spare /var/vmail/anna")
+    succeed(lab, "alice", "restore", DIRECTORY, "--yes")
+    assert "saved" in sh(lab, "alice", f"doveadm fetch -u {ANNA} hdr.subject all")
+    assert has_contacts(lab, "alice", "Carla")
 
 
 def test_pair_that_ignores_ping_keeps_its_address(lab):

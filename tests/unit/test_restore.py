@@ -19,7 +19,7 @@ from mailha.site.backup import DIRECTORY
 from mailha.steps import runner
 from mailha.tasks import description
 from mailha.tasks.restore import places, queues
-from mailha.tasks.restore.extracted import ExtractedBackup
+from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
 
 CIB = """<cib><configuration><crm_config/><nodes><node id="1" uname="alice"/></nodes>
@@ -180,7 +180,7 @@ def test_interrupted_exchange_can_continue_or_go_back(saved, tmp_path, monkeypat
     assert tree(onward.aside) == PRESENT
     assert not back.finishes()
     if places.SET_ASIDE in back.record.done:
-        places.move_out(back.node, back.record, places.UNDONE)
+        places.move_out(back.node, back.record, UNDONE)
     places.move_back(back.node, back.record)
     assert tree(back.mail) == {**PRESENT, **KEPT}
 
@@ -191,7 +191,7 @@ def test_link_of_a_user_leads_nowhere(saved, tmp_path):
     (exchange.mail / "state").symlink_to(foreign)
     before = tree(foreign)
     assert exchange.finishes() and tree(foreign) == before
-    (tmp_path / places.WORK).symlink_to(foreign)
+    (tmp_path / WORK).symlink_to(foreign)
     with pytest.raises(errors.Failed, match="not a directory of root"):
         places.remove_work(exchange.node, [str(tmp_path)])
     assert tree(foreign) == before

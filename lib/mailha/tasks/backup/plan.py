@@ -96,6 +96,11 @@ def plan_backup(
     """Return the plan for the node on which the disks are mounted. Raises errors.Failed."""
     situation, site = view.situation, backup.read_site_list(machine)
     status, stopped = situation.status, resources.services if stop else []
+    if situation.cib.by_id(backup.RESTORE_BAN) is not None:
+        raise errors.Failed(
+            "a restore is unfinished, so the data may be incomplete",
+            remedy="continue it with 'mailha restore'",
+        )
     if stop and view.service.server not in stopped:
         raise errors.Failed(
             f"stopping '{view.service.server}' would also unmount a disk",

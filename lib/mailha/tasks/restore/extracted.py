@@ -17,15 +17,24 @@ from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.catalog import PRODUCTS, mail_servers
 from mailha.products.dumps import kind_of
+from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
 from mailha.services import release
+from mailha.services.data import MARKER
 from mailha.site import backup, closed_ports
 from mailha.site.docker import engine
 from mailha.site.places import is_within, matches, read_text
+from mailha.steps.state import MOVED
+from mailha.sync import generation
 from mailha.tasks import description
 from mailha.tasks.description import Description
 
 AGAIN = "extract the whole backup again as root, into a new directory"
+
+WORK, BEFORE, UNDONE = ".mailha-restore", ".before-restore-", ".undone-restore-"
+
+OF_DISK = (WORK, BEFORE, UNDONE, MARK, MARKER, MOVED, generation.NAME, "lost+found")
+"""The beginnings of the names that belong to a disk. They are neither restored nor set aside."""
 
 VERSION = "version"
 """The name for --ignore that lets a newer release convert the restored data."""
@@ -92,8 +101,8 @@ class ExtractedBackup:
     def require_paths(self, paths: Collection[str]) -> Iterator[str]:
         """Refuse missing paths and changed owners. Yield a warning for each small gap."""
         for top in paths:
-            if "/." in top and is_within(top, self.facts.points) and top not in self.facts.points:
-                continue  # mailha's own files on the mail disk are not restored
+            if os.path.basename(top).startswith(OF_DISK):
+                continue
             sample = [path for path in self.facts.sample if is_within(path, [top])]
             missing = [path for path in sample if not os.path.lexists(self.directory + path)]
             # A few directories may have been deleted during the backup, or excluded from it.

@@ -13,6 +13,7 @@ import os
 from typing import Iterator
 
 from mailha.common import errors
+from mailha.node import mounts
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.products.dumps import kind_of
@@ -22,7 +23,7 @@ from mailha.services import contents
 from mailha.services.contents import JOBS, MTA, RESTORED, Contents
 from mailha.site import observation, survey
 from mailha.site.docker import engine
-from mailha.site.places import ALWAYS_MOVING, is_within
+from mailha.site.places import ALWAYS_MOVING, is_volume, is_within
 from mailha.steps import configuration, queue_mounts, skeleton, units, users
 from mailha.steps.step import Step
 from mailha.sync import accounts
@@ -91,7 +92,12 @@ class MachineRestore(Restore):
             )
 
     def _choose_places(self, saved: ExtractedBackup) -> None:
-        points, shared = saved.facts.points, queues.shared(saved.cib)
+        points, shared = dict(saved.facts.points), queues.shared(saved.cib)
+        for mount in filter(is_volume, mounts.mounts(self.machine)):
+            # This machine may have a separate disk for a part of a directory.
+            path = mount.mount_point
+            if is_within(path, points) and not is_within(path, saved.site.machine):
+                points.setdefault(path, "")
         spared = [*points, *points.values(), *shared, *saved.site.machine, saved.directory]
         homes = users.read(self.node).users
         keys = [f"{homes[name].home}/.ssh" for name in administrators(self.machine)]

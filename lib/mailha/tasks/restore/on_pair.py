@@ -25,8 +25,11 @@ from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
 from mailha.tasks import roles
 from mailha.tasks.restore import places, queues, record
-from mailha.tasks.restore.extracted import ExtractedBackup
+from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
 from mailha.tasks.restore.record import Restore, RestoreRecord
+
+_BANNED = "banned"
+"""In the record: the services may have been stopped."""
 
 _COMPLETE = "complete"
 """In the record: the data are whole, and the services may have started on them."""
@@ -52,14 +55,14 @@ class PairRestore(Restore):
 
     def unfinished(self) -> RestoreRecord | None:
         """Return the record of a restore that has begun."""
-        if not os.path.lexists(f"{self._disks[0]}/{places.WORK}"):
+        if not os.path.lexists(f"{self._disks[0]}/{WORK}"):
             return None
-        with places.own_directory(self._disks[0], places.WORK) as work:
+        with places.own_directory(self._disks[0], WORK) as work:
             return record.read(work)
 
     def save(self) -> None:
         """Write the record to the mail disk."""
-        with places.own_directory(self._disks[0], places.WORK) as work:
+        with places.own_directory(self._disks[0], WORK) as work:
             record.write(work, self.record)
 
     def hold_disks(self) -> None:
@@ -164,14 +167,12 @@ class PairRestore(Restore):
     def undo_steps(self) -> list[Step]:
         """Return the steps that bring the previous data back."""
         node, begun = self.node, self.record
-        if "copy" not in begun.done:
+        if _BANNED not in begun.done:
             return self._last_steps()[-1:]
         steps = [] if "move-back" in begun.done else [self._stop_step()]
         if places.SET_ASIDE in begun.done:
-            title = f"move the restored data to {places.asides(begun, places.UNDONE)}"
-            steps.append(
-                self.step("move-out", title, lambda: places.move_out(node, begun, places.UNDONE))
-            )
+            title = f"move the restored data to {places.asides(begun, UNDONE)}"
+            steps.append(self.step("move-out", title, lambda: places.move_out(node, begun, UNDONE)))
         title = "bring the previous data back"
         steps.append(self.step("move-back", title, lambda: places.move_back(node, begun)))
         return [*steps, *self._last_steps()]
@@ -197,6 +198,8 @@ class PairRestore(Restore):
     def _stop_step(self) -> Step:
         def stop() -> None:
             self._require_stoppable()
+            self.record.done.append(_BANNED)
+            self.save()
             ban = backup.restore_ban(self._stopped)
             self._cluster.modify(f"<configuration><constraints>{ban}</constraints></configuration>")
             transitions.wait_for(self.node, self._stopped)

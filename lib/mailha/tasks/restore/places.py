@@ -21,23 +21,16 @@ from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed, Node, local, shell
 from mailha.products.dumps import kind_of
-from mailha.products.postfix.ownership import MARK
-from mailha.services.data import MARKER, MIN_FREE
+from mailha.services.data import MIN_FREE
 from mailha.site.places import is_within
-from mailha.steps.state import MOVED
 from mailha.steps.step import Step
 from mailha.sync import generation, safe_paths, selection
 from mailha.tasks.restore import queues
-from mailha.tasks.restore.extracted import ExtractedBackup, own_files
+from mailha.tasks.restore.extracted import BEFORE, OF_DISK, UNDONE, WORK, ExtractedBackup, own_files
 from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
-
-WORK, BEFORE, UNDONE = ".mailha-restore", ".before-restore-", ".undone-restore-"
 
 SET_ASIDE = "set-aside"
 """The key of the step after which the directories have none of the previous data."""
-
-_OF_DISK = (WORK, BEFORE, UNDONE, MARK, MARKER, MOVED, generation.NAME, "lost+found")
-"""The beginnings of the names that belong to a disk, and not to the data on it."""
 
 _NAMES_PER_COMMAND = 200
 
@@ -82,7 +75,7 @@ def asides(record: RestoreRecord, prefix: str = BEFORE) -> str:
 @contextlib.contextmanager
 def _opened(top: str, path: str = "") -> Iterator[str]:
     """Yield a name for the directory at top + path that no user can redirect. Raises OSError."""
-    with safe_paths.parent(f"{top}/.", f"{path}/.") as (directory, _):
+    with safe_paths.parent(top, f"{path}/.") as (directory, _):
         yield f"/proc/{os.getpid()}/fd/{directory}"
 
 
@@ -112,7 +105,7 @@ def _relative(place: DataPlace) -> list[str]:
 def _mirror(model: str, top: str, path: str) -> None:
     """Create top + path, with the owners and modes that protect the same path below `model`."""
     for part in sorted({path, *selection.ancestors([path])} - {""}) if path else ():
-        with safe_paths.parent(f"{top}/.", part) as (directory, name), _opened(model, part) as old:
+        with safe_paths.parent(top, part) as (directory, name), _opened(model, part) as old:
             safe_paths.clone(f"{old}/.", directory, name)
 
 
@@ -122,7 +115,7 @@ def _move_contents(node: Node, old: str, new: str, spared: Sequence[str], path: 
         moving = []
         for entry in sorted(os.scandir(source), key=lambda entry: entry.name):
             below = f"{path}/{entry.name}"
-            if below in spared or not path and entry.name.startswith(_OF_DISK):
+            if below in spared or not path and entry.name.startswith(OF_DISK):
                 continue
             is_parent = any(name.startswith(f"{below}/") for name in spared)
             if is_parent and entry.is_dir(follow_symlinks=False):
@@ -161,7 +154,7 @@ def _copy(restore: Restore, saved: ExtractedBackup) -> None:
     """Copy the backup to WORK, with empty queues."""
     queued = queues.in_backup(saved)
     for number, place in enumerate(restore.record.places):
-        patterns = [f"/{name}*" for name in _OF_DISK]
+        patterns = [f"/{name}*" for name in OF_DISK]
         patterns += [glob.escape(path) for path in _relative(place)]
         for queue in queued:
             if is_within(queue, [place.saved]):
@@ -180,7 +173,7 @@ def _move_in(restore: Restore, saved: ExtractedBackup) -> None:
         with own_directory(place.disk, WORK) as work, _opened(place.disk, _inside(place)) as new:
             _move_contents(restore.node, f"{work}/{number}", new, _relative(place))
             if is_within(place.saved, saved.facts.paths):
-                with safe_paths.parent(f"{new}/.", "/.") as (directory, name):
+                with safe_paths.parent(new, "/.") as (directory, name):
                     safe_paths.clone(saved.directory + place.saved, directory, name)
             elif place.saved in saved.facts.sample:  # the backup program got only its contents
                 uid, gid, mode = saved.facts.sample[place.saved]
@@ -213,7 +206,7 @@ def _load(restore: Restore, saved: ExtractedBackup, name: str) -> None:
 def _is_restored(place: DataPlace, directory: str) -> bool:
     """Return True if a directory has only copies from the backup, and mailha's own files."""
     for path in place.spared:
-        is_own = os.path.basename(path).startswith(_OF_DISK)
+        is_own = os.path.basename(path).startswith(OF_DISK)
         if is_within(directory, [path]) or is_within(path, [directory]) and not is_own:
             return False
     return is_within(directory, [place.path])
