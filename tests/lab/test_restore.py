@@ -27,7 +27,7 @@ NEW_ADDRESS = "198.51.100.101"
 EXTRAS = f"""
 postconf -e 'relayhost=[{OUTSIDE}]'; postfix reload
 mariadb -e "GRANT ALL ON webmail.* TO webmail@localhost IDENTIFIED BY 'secret'"
-echo '* * * * * root /usr/sbin/mailha here && touch /run/job' >/etc/cron.d/job
+echo '* * * * * root /usr/sbin/mailha here 2>/dev/null && touch /run/job' >/etc/cron.d/job
 install -d -o vmail /var/log/office
 """
 

@@ -79,6 +79,8 @@ class MachineRestore(Restore):
                 "firewalls. Plugins such as dovecot-lmtpd or postfix-mysql may be missing. Install "
                 "them, and test the isolated site, before you use --pair-is-gone"
             )
+        elif absent := sorted(set(saved.site.nodes).difference(saved.facts.firewalls)):
+            yield f"warning: the backup lacks the firewall of {errors.join_names(absent)}"
 
     def _require_fresh(self) -> None:
         ports = {listener.port for listener in self.machine.sockets.listeners()}

@@ -18,6 +18,7 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import local
+from mailha.steps import apt, progress
 from mailha.steps.step import Step
 from mailha.tasks.description import MAX_SIZE
 
@@ -117,6 +118,10 @@ class RestoreStep(Step):
     def done(self) -> bool:
         """Return True if the record has the step."""
         return self._key in self._restore.record.done
+
+    def progress(self) -> str:
+        """Return how many packages apt has installed."""
+        return progress.of_apt(self.node, apt.LOG) if self.node.exists(apt.UNFINISHED) else ""
 
     def apply(self) -> str | None:
         """Make the change, flush it, and record it."""
