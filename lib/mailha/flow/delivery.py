@@ -61,7 +61,7 @@ def recipients(
 def refused(machine: Machine, address: str, candidates: Sequence[str]) -> list[str]:
     """Return those recipients that the running site does not accept. Nothing is sent."""
     try:
-        with _connect(address) as client:
+        with connect(address) as client:
             client.mail("")
             return [name for name in candidates if not client.rcpt(name).startswith("250")]
     except OSError:

@@ -24,6 +24,7 @@ from mailha.products.postfix import instances, postqueue
 from mailha.products.postfix.ownership import MAILDROP
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.postfix.queue import HELD
+from mailha.products.postfix.settings import MAIN_CF
 from mailha.site.docker import engine, postfix
 from mailha.site.places import matches
 from mailha.sync import safe_paths
@@ -42,7 +43,7 @@ def shared(cib: Cib) -> list[str]:
 def find(machine: Machine, cib: Cib, of_containers: Collection[str]) -> list[str]:
     """Return the directories with queued messages, on this machine or in a backup."""
     tops = shared(cib)
-    if not tops and machine.files.exists(programs.POSTFIX_FILES[0]):
+    if not tops and machine.files.exists(MAIN_CF):
         command = ["postconf", "-c", f"{machine.root}/etc/postfix", "-h", "queue_directory"]
         tops = local(machine).attempt(command).stdout.split()
     found = list(of_containers)
