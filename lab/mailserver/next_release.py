@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import subprocess
 import tempfile
 from pathlib import Path
@@ -121,10 +122,12 @@ def provide_packages(lab: Lab) -> None:
         status.parent.mkdir(parents=True)
         status.write_text(lab.execute("alice", ["cat", "/var/lib/dpkg/status"], timeout=60).stdout)
         layer.fetch(NEW, [], root, root / "apt", packages, aptsources.POCKETS, "dist-upgrade")
-        for package in list(packages.glob("*%*")):  # apt would read the name as a quoted URL
-            package.rename(package.with_name(package.name.replace("%", "")))
-        index = subprocess.check_output(["dpkg-scanpackages", "."], cwd=packages)
-        (packages / "Packages").write_bytes(index)
+        with open(packages / "Packages", "w") as index:
+            for number, download in enumerate(sorted(packages.glob("*.deb"))):
+                deb = download.rename(packages / f"{number}.deb")
+                index.write(subprocess.check_output(["dpkg-deb", "--field", deb], text=True))
+                index.write(f"Filename: ./{deb.name}\nSize: {deb.stat().st_size}\n")
+                index.write(f"SHA256: {hashlib.sha256(deb.read_bytes()).hexdigest()}\n\n")
         archive = subprocess.check_output(["tar", "-c", "."], cwd=packages)
     for node in lab.plan.nodes:
         lab.execute(node, ["mkdir", "-p", _REPOSITORY], timeout=60)

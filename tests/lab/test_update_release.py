@@ -15,9 +15,9 @@ from mailserver import next_release
 from mailserver.sites import PASSWORD
 from mirrored import active
 from waiting import wait_for
-from whole_sites import sh, site, succeeds, words
+from whole_sites import sh, site, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 ANNA = "anna@club.example"
 MANUAL = Path(__file__).parents[2] / "docs/next-debian.md"
@@ -66,6 +66,19 @@ def test_first_command_upgrades_the_standby_and_stops(lab, traffic):
     assert not succeeds(lab, "bob", "systemctl is-active php8.4-fpm")
     report = status(lab, "alice")
     assert "[release-unfinished]" in report and "alice has an older Pacemaker" in report
+
+
+def test_restarted_old_node_joins_again_as_the_manual_says(lab, traffic):
+    sh(lab, "alice", "systemctl stop pacemaker")
+    wait_for("bob as the DC", lambda: succeeds(lab, "bob", "crm_mon -1 | grep 'DC: bob'"))
+    sh(lab, "alice", "systemctl start pacemaker")
+    wait_for("the cause", lambda: "the other node has a newer one" in status(lab, "alice"))
+    for node, command in re.findall(r"(?m)^    (alice|bob)# +(.*)", MANUAL.read_text()):
+        sh(lab, node, command)
+        if "# wait" in command:
+            wait_for("the DC", lambda: succeeds(lab, "alice", "crm_mon -1 | grep 'DC: alice'"))
+    wait_for_pair(lab)
+    traffic.flows("on the old node")
 
 
 def test_old_syntax_is_refused_before_the_switchover(lab, traffic):

@@ -11,6 +11,8 @@ from fake_pair import interrupted, serving_pair
 from fake_pair.interruptions import kill
 from fake_pair.releases import NEW_UNIT, offer_next_release
 
+from mailha.check.needs.facts import NeedsFacts
+from mailha.check.needs.interfaces import ABSENT, UP, InterfaceFacts
 from mailha.cluster.update_labels import KNOWN_USERS, RELEASE_PIN
 from mailha.services import contents
 from mailha.site import watch_settings
@@ -164,6 +166,14 @@ def test_node_is_not_rebooted_into_a_kernel_without_its_modules():
     pair = offering()
     pair.bob.functions["kernel_modules.boot_problems"] = lambda machine: {"no drbd": "install it"}
     assert "no drbd" in run(pair, "alice", 1) and pair.bob.boots == 0
+
+
+def test_renamed_interface_stops_the_switchover():
+    pair = half_upgraded()
+    for machine, name, state in (pair.alice, "eth0", UP), (pair.bob, "eno1", ABSENT):
+        interface = InterfaceFacts(pair.site.ip, "eth0", [name], state)
+        machine.facts["needs"] = NeedsFacts({"dovecot_ip": interface})
+    assert "on eno1, not on eth0" in run(pair, "bob", 1) and pair.cluster.active == "alice"
 
 
 def assert_refused(pair, text, on="alice"):

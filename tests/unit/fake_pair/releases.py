@@ -81,8 +81,12 @@ def convert(machine, command):
 @program(*release_checks.LIST_MIGRATIONS)
 @program("journalctl", "--sync")
 @program("journalctl", "--quiet")
-@program("mailha", "sync", "kept", "--all-seen")
 @program("mariadb", "--execute")
 @program("postfix", "reload")
 def succeed(machine, command):
     return 0
+
+
+@program("mailha", "sync", "kept", "--all-seen")
+def no_copy_needs_review(machine, command):
+    return 1

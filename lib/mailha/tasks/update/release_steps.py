@@ -279,7 +279,7 @@ class CopyNewConfiguration(ReleaseStep):
         push = ["mailha", "sync", "push", "--force", "--timeout", f"{TIMEOUT:.0f}"]
         self.node.run(push, timeout=2 * TIMEOUT)
         if CONFIG_SYNC not in self._ignored:
-            self._second.node.run(["mailha", "sync", "kept", "--all-seen"])
+            self._second.node.attempt(["mailha", "sync", "kept", "--all-seen"])  # fails for none
 
 
 class UnpinSite(ReleaseStep):
