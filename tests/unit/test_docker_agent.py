@@ -295,7 +295,7 @@ def test_late_filter_does_not_fail_the_rehearsal(node, monkeypatch):
         return not any("postqueue" in ran.argv for ran in machine.children.ran)
 
     run_in(node, "postfix", "master")
-    monkeypatch.setattr(delivery, "_connect", mock.MagicMock())
+    monkeypatch.setattr(delivery, "connect", mock.MagicMock())
     monkeypatch.setattr(delivery.time, "sleep", node.machine.clock.sleep)
     monkeypatch.setattr(delivery.messages, "is_queued", is_queued)
     outcome = delivery.send_test(node.machine, "", ADDRESS, "anna", [], [], has_containers=True)
