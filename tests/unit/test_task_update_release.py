@@ -14,8 +14,10 @@ from fake_pair.releases import NEW_UNIT, offer_next_release
 from mailha.check.needs.facts import NeedsFacts
 from mailha.check.needs.interfaces import ABSENT, UP, InterfaceFacts
 from mailha.cluster.update_labels import KNOWN_USERS, RELEASE_PIN
+from mailha.pair.node import shell
 from mailha.services import contents
 from mailha.site import watch_settings
+from mailha.tasks.preflight import INTERPRETER
 from mailha.tasks.update.release_checks import LIST_MIGRATIONS
 from mailha.tasks.update.steps import pause_file
 
@@ -188,7 +190,6 @@ def assert_refused(pair, text, on="alice"):
         ("base-files", "12ubuntu4", "13ubuntu10", "do-release-upgrade"),
         ("slapd", "2.5.13", "2.6.10", "slapd's package must convert"),
         ("mailha", "1.2.0", "1.3.0", "different versions of mailha"),
-        ("mailha", None, None, "not from a package"),
         ("postgresql-15", "15.8", None, "would remove or keep back postgresql-15"),
         ("pacemaker", "2.1.5", None, "would remove or keep back pacemaker"),
     ],
@@ -200,6 +201,16 @@ def test_unsafe_offer_is_refused(package, installed, offered, text):
         if version is None:
             del versions[package]
     assert_refused(pair, text)
+
+
+def test_make_install_is_accepted_and_a_virtual_environment_is_not():
+    pair = offering()
+    for machine in (pair.alice, pair.bob):
+        del machine.apt.installed["mailha"], machine.apt.offered["mailha"]
+        machine.children.answer(shell(INTERPRETER), stdout=b"/usr/bin/python3 -I\n")
+    assert pair.run("update --release --dry-run").code == 0, pair.result
+    pair.bob.children.answer(shell(INTERPRETER), stdout=b"/opt/mailha/bin/python3\n")
+    assert_refused(pair, "virtual environment")
 
 
 def test_unsuitable_pair_is_refused():

@@ -45,6 +45,12 @@ def release_of(node: Node) -> str:
     return node.attempt(["mailha", "--version"]).stdout.strip().rpartition(" ")[2]
 
 
+def own_python(node: Node) -> str:
+    """Return the Python of mailha's virtual environment, or "" if it uses the distribution's."""
+    python = node.attempt(shell(INTERPRETER)).stdout.strip().partition(" ")[0]
+    return "" if libraries.is_system_python(python) else python
+
+
 def require_tools(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed if a node is isolated, lacks a program, or has another mailha."""
     for node in nodes:
@@ -55,8 +61,7 @@ def require_tools(nodes: Sequence[Node]) -> None:
             )
         missing = [package for program, package in TOOLS.items() if not node.has_program(program)]
         if not node.succeeds(shell(HAS_LXML)):
-            python = node.attempt(shell(INTERPRETER)).stdout.strip().partition(" ")[0]
-            if python and not libraries.is_system_python(python):
+            if python := own_python(node):
                 raise errors.Failed(
                     f"{node.name} is missing the Python library lxml",
                     remedy=f"on {node.name}, {libraries.remedy('lxml', python=python)}",

@@ -20,7 +20,7 @@ from mailha.site.backup import read_site_list
 from mailha.site.packages import matcher
 from mailha.status.gather import View
 from mailha.steps.switchover import CONFIG_SYNC
-from mailha.tasks import roles
+from mailha.tasks import preflight, roles
 from mailha.tasks.extension import moves_whole_site
 from mailha.tasks.update import plan, release_checks, upgrades
 from mailha.tasks.update.plan import Member
@@ -118,18 +118,22 @@ def _releases(member: Member) -> tuple[int, int]:
     return int(plan.distribution(version)), int(plan.distribution(member.offer.system or version))
 
 
+def _mailha_of(member: Member) -> str:
+    return member.offer.final("mailha") or preflight.release_of(member.node)
+
+
 def _require_safe_offer(member: Member, target: int, active: Member) -> None:
     name, offer, offered = member.name, member.offer, _releases(member)[1]
     remedy = f"see {RELEASE_MANUAL}"
     if offered != target:
         problem = f"the repositories on {name} offer Debian {offered}, not Debian {target}"
         remedy = f"to upgrade, name Debian {target} in the sources in /etc/apt on both nodes"
-    elif "mailha" not in offer.installed:
-        problem = f"mailha on {name} is not from a package, so a new Python would break it"
-        remedy = "install the package mailha on both nodes"
-    elif "mailha" in offer.pending or offer.final("mailha") != active.offer.final("mailha"):
+    elif "mailha" not in offer.installed and preflight.own_python(member.node):
+        problem = f"mailha on {name} is in a virtual environment, which a new Python would break"
+        remedy = "install mailha on both nodes as a package, or with 'make install'"
+    elif "mailha" in offer.pending or _mailha_of(member) != _mailha_of(active):
         problem = "the nodes would have different versions of mailha during the upgrade"
-        remedy = "install the newest package mailha on both nodes first"
+        remedy = "install the newest mailha on both nodes first"
     elif plan.converts_data(offer, "slapd"):
         problem = f"slapd's package must convert the directory, and would not find it on {name}"
     elif lost := list(filter(_is_indispensable, [*offer.removed, *offer.kept_back])):
