@@ -335,7 +335,7 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
     match = re.search(r"connect to (?:host|address) [^\n]* port \d+: ([^\n]*)", stderr)
     if match:
         return errors.Failed(f"cannot connect to {with_port}: {match[1].strip()}",
-                             remedy=port_remedy(peer))
+                             remedy=_port_remedy(peer))
     if "UNPROTECTED PRIVATE KEY FILE" in stderr:
         return errors.Failed(f"ssh ignores the key {KEY} because other users can read it",
                              remedy=f"chmod 600 {KEY}")
@@ -346,7 +346,7 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
                              remedy=f"run 'passwd {USER}' on {peer.node}")
     if re.search(r"Permission denied \(|Too many authentication failures", stderr):
         return errors.Failed(f"{where} refuses the login as {USER} with the key {KEY}",
-                             remedy=f"{pair_again}; the peer's SSH server must allow the login "
+                             remedy=f"{_pairing_remedy(peer)}; sshd must allow the login "
                                     "(PermitRootLogin forced-commands-only or prohibit-password)")
     if re.search(r"mailha: .*(not found|No such file or directory)", stderr):
         return errors.Failed(f"cannot run mailha on {where}: {_last_line(stderr)}",
@@ -357,12 +357,18 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
                          remedy="see the log of its SSH server")
 
 
-def port_remedy(peer: Peer) -> str:
+def _port_remedy(peer: Peer) -> str:
     """Return what to do if a peer's SSH port is closed. Only the tasks read ssh_config."""
+    options = f" --address {shlex.quote(peer.address)} --port PORT --own-port PORT"
     return (f"check that sshd runs on {peer.node}, and that no firewall blocks it. If its port has "
-            f"changed, run 'mailha sync pair {shlex.quote(peer.node)} --address "
-            f"{shlex.quote(peer.address)} --port PORT --own-port PORT' on the other node, and set "
-            f"'Port' for 'Host {peer.address}' in /root/.ssh/config there")
+            f"changed, set 'Port' for 'Host {peer.address}' in /root/.ssh/config and "
+            + _pairing_remedy(peer, options))
+
+
+def _pairing_remedy(peer: Peer, options: str = "") -> str:
+    """Return how to pair again. Setup leaves no root login, which `mailha sync pair` needs."""
+    return (f"run 'mailha setup' on the peer of {peer.node} (in a cluster made by hand: "
+            f"'mailha sync pair {shlex.quote(peer.node)}{options}')")
 
 
 def _last_line(stderr: str) -> str:
