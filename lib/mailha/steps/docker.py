@@ -24,7 +24,7 @@ TIMEOUT = 2 * service.READY_TIMEOUT
 
 NOTE = (
     "Docker moves as a whole, with its images and all its containers: {}. No container can run on "
-    "the standby. Update the images on the active node, in maintenance mode: see "
+    "the standby. Update the images on the active node, through 'mailha run': see "
     "/usr/share/doc/mailha/docs/docker.md."
 )
 
