@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 import time
 from types import SimpleNamespace
 
@@ -16,6 +18,8 @@ from mailha.alerts import delivery, records
 from mailha.cluster import pacemaker, probes
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import Finding
 from mailha.flow import probe
 from mailha.flow.result import FILE, MESSAGE, SMTP, Outcome, PresentedCertificate, ProbeResult
 from mailha.node import documents
@@ -23,6 +27,7 @@ from mailha.node.commands import ChildResult
 from mailha.site import watch_settings
 from mailha.site.service import MailService
 from mailha.status import parts
+from mailha.status.report import StatusReport
 
 ARRIVES = Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives")
 
@@ -444,3 +449,36 @@ def test_restart_of_config_sync_does_not_hide_the_running_mail_server():
     service = MailService("imapd", "Cyrus", [sync], "", [], has_mta=False)
     line = parts.mail(SimpleNamespace(status=status), service, [], 0.0)
     assert line.text == "Cyrus is running on bob"
+
+
+@pytest.mark.parametrize("command,is_loaded", [("status", False), ("update", True)])
+def test_status_is_not_slowed_by_loading_the_probe(command, is_loaded):
+    script = (f"import sys; sys.path[:0] = {sys.path!r}; from mailha.cli import main; "
+              "main.parser(sys.argv[1:]); print(*sys.modules)")
+    loaded = subprocess.check_output([sys.executable, "-c", script, command], text=True)
+    assert ("mailha.flow.probe" in loaded.split()) == is_loaded
+
+
+def test_standby_that_would_send_no_alert_is_not_green(pair):
+    pair.bob_has = {"has_timer": False}
+    assert len(pair.minutes(20)) == 1
+    result = pair.status()
+    assert result.code == 1 and "on bob: systemctl enable --now mailha-watch.timer" in result.out
+    assert "bob can take over" in result.out
+    pair.bob_has = {"has_timer": True}
+    assert pair.minutes(20) == [ALL_CLEAR]
+
+
+def test_missing_user_is_not_to_be_renumbered(pair):
+    pair.bob_has = {"users": {**pair._bob["users"], "vmail": "5000:5000"}}
+    pair.minutes(11)
+    out = pair.status().out
+    assert out.startswith("alice lacks the user vmail, which has uid:gid 5000:5000 on bob.")
+    assert "usermod" not in out
+
+
+def test_summary_does_not_capitalise_the_name_of_a_unit():
+    report = StatusReport("alice", 0, findings=[
+        Finding(catalog.UNGUARDED, "warning", "dovecot.service can be started", "", "")])
+    parts.conclude(report)
+    assert report.summary == "dovecot.service can be started."

@@ -55,7 +55,10 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     if probed:
         yield from certificates.find_presented_problems(probed[0].certificates, facts.time, active)
     if facts.has_timer is False:
-        yield not_probed(active)
+        yield Finding(catalog.NOT_PROBED, NOTE,
+                      f"the timer that checks mail flow is not enabled on {active}",
+                      "A dead filter or a missing table would stop mail without being noticed.",
+                      ENABLE_TIMER_COMMAND, active)
     elif facts.has_timer and not probed and not service.is_changing(situation.status) \
             and facts.time - (service.since(situation.status) or 0) > FIRST_PROBE_LIMIT:
         yield Finding(catalog.PROBE_OLD, WARNING,
@@ -65,9 +68,8 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
                       active)
 
 
-def not_probed(node: str) -> Finding:
-    """Return the note that the timer is not enabled on a node."""
-    return Finding(catalog.NOT_PROBED, NOTE,
+def silent_standby(node: str) -> Finding:
+    """Return the warning that a standby lacks the timer that another node has."""
+    return Finding(catalog.NOT_PROBED, WARNING,
                    f"the timer that checks mail flow is not enabled on {node}",
-                   "A dead filter or a missing table would stop mail without being noticed.",
-                   ENABLE_TIMER_COMMAND, node)
+                   "If the active node fails, no alert is sent.", ENABLE_TIMER_COMMAND, node)

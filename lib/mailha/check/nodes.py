@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import fnmatch
 import shlex
-from typing import Callable, Iterable, Iterator, Mapping
+from typing import Iterable, Iterator, Mapping
 
 from mailha.check import (block_lists, certificates, companions, flow, local_mail, logins,
                           next_start, postfix, releases, settings, site, space, standby,
@@ -74,7 +74,7 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
     yield from watch_settings.find_problems({node: facts.watch
                                              for node, facts in situation.facts.items()})
     if any(facts.has_timer for facts in situation.facts.values()):
-        yield from (flow.not_probed(node) for node, facts in situation.facts.items()
+        yield from (flow.silent_standby(node) for node, facts in situation.facts.items()
                     if facts.has_timer is False and node not in active_nodes(situation))
     missing = [node for node in situation.status.online if node not in situation.facts]
     if missing:
@@ -111,16 +111,9 @@ def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -
 
     update_remedy: the remedy for different versions.
     """
-    versions = list(_differing(
-        facts, catalog.VERSION_DIFFERS, lambda node_facts: node_facts.versions, "is {} on {}",
-        "An older release cannot open data written by a newer one.", update_remedy))
+    versions = list(_differing_versions(facts, update_remedy))
     yield from versions
-    yield from _differing(facts, catalog.USER_DIFFERS, lambda node_facts: node_facts.users,
-                          "has uid:gid {} on {}",
-                          "On the other node, the files on the mail disk belong to a different "
-                          "user.",
-                          "on the standby, change the ids with usermod and groupmod, and change "
-                          "the owner of the user's files")
+    yield from _differing_users(facts)
     for user in sorted({user for node_facts in facts.values() for user in node_facts.groups}):
         memberships = {node: set(node_facts.groups[user].split())
                        for node, node_facts in facts.items()
@@ -152,16 +145,30 @@ def not_compared(node: str, reason: str) -> Finding:
         f"ssh {shlex.quote(node)} sudo mailha check --facts | mailha check --with -")
 
 
-def _differing(facts: Mapping[str, Facts], kind: catalog.Kind,
-               select: Callable[[Facts], Mapping[str, str]],
-               template: str, why: str, remedy: str) -> Iterator[Finding]:
-    """Yield the names that have different values on the nodes, or are missing on one node."""
-    for name in sorted({name for node_facts in facts.values() for name in select(node_facts)}):
-        values = {node: select(node_facts).get(name, "missing")
-                  for node, node_facts in facts.items()}
+def _differing_versions(facts: Mapping[str, Facts], remedy: str) -> Iterator[Finding]:
+    """Yield the programs that have different versions, or are missing on a node."""
+    for name in sorted({name for report in facts.values() for name in report.versions}):
+        values = {node: report.versions.get(name, "missing") for node, report in facts.items()}
         if len({*values.values()} - {UNKNOWN}) > 1:
-            text = " and ".join(template.format(value, node) for node, value in values.items())
-            yield Finding(kind, WARNING, f"{name} {text}", why, remedy)
+            text = " and ".join(f"is {value} on {node}" for node, value in values.items())
+            yield Finding(catalog.VERSION_DIFFERS, WARNING, f"{name} {text}",
+                          "An older release cannot open data written by a newer one.", remedy)
+
+
+def _differing_users(facts: Mapping[str, Facts]) -> Iterator[Finding]:
+    """Yield the owners of mail data that have different ids, or are missing on a node."""
+    why = "On the other node, the files on the mail disk belong to a different user."
+    for user in sorted({user for report in facts.values() for user in report.users}):
+        ids = {node: report.users[user] for node, report in facts.items() if user in report.users}
+        found = " and ".join(f"has uid:gid {value} on {node}" for node, value in ids.items())
+        for node in sorted(facts.keys() - ids.keys()):
+            yield Finding(catalog.USER_DIFFERS, WARNING,
+                          f"{node} lacks the user {user}, which {found}", why,
+                          "create the user and its group with these ids", node)
+        if len(set(ids.values())) > 1:
+            yield Finding(catalog.USER_DIFFERS, WARNING, f"{user} {found}", why,
+                          "on the standby, change the ids with usermod and groupmod, and change "
+                          "the owner of the user's files")
 
 
 def _differing_files(facts: Mapping[str, Facts], update_remedy: str) -> Iterator[Finding]:

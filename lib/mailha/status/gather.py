@@ -17,7 +17,6 @@ from mailha.check.cluster import Situation
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, WARNING, Finding
-from mailha.flow import probe
 from mailha.flow.result import OK
 from mailha.flow.result import read as read_probe
 from mailha.node import documents
@@ -93,6 +92,9 @@ def read_view(machine: Machine) -> View | Finding:
 
 def refresh(machine: Machine, view: View, settings: WatchSettings, *, by_hand: bool) -> None:
     """Check mail flow, and compare the nodes if a comparison is due. Raises errors.Failed."""
+    # Most calls of `mailha status` do not probe, and imports take most of their time.
+    from mailha.flow import probe
+
     probe.run(machine, view.service, settings, by_hand=by_hand)
     _record_serving(machine)
     last = comparison.read(machine)

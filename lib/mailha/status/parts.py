@@ -274,6 +274,7 @@ def conclude(report: StatusReport) -> None:
         text = f"a failover is {report.takeover.text}"
     else:
         text = f"{describe_mail_flow(report)}; some other checks are inconclusive"
-    # Do not capitalise a node name.
-    is_name = text.partition(" ")[0] in (report.node, *(node.name for node in report.nodes))
+    # Do not capitalise the name of a node, a unit or a mailbox.
+    word = text.partition(" ")[0]
+    is_name = "." in word or word in (report.node, *(node.name for node in report.nodes))
     report.summary = f"{text if is_name else text[0].upper() + text[1:]}."

@@ -18,6 +18,7 @@ from typing import Callable, Collection, Iterable, Iterator, NamedTuple, Sequenc
 from mailha.common import errors
 from mailha.console import questions, status_screen
 from mailha.console.terminal import Terminal
+from mailha.flow import probe  # noqa: F401  (load it before an update replaces the library)
 from mailha.flow.result import UNKNOWN
 from mailha.node.machine import Machine
 from mailha.pair.node import local
