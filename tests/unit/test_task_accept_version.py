@@ -35,6 +35,6 @@ def test_approval_stays_on_its_node_until_it_is_withdrawn(pair):
 def test_the_switchover_that_it_suggests_is_accepted(pair):
     advice = pair.run(f"accept-version {pair.site.server[-1].name}", on="bob").out
     assert "nothing was changed" in pair.run("switchover --yes", on="bob").err
-    options = advice.partition("mailha switchover")[2].splitlines()[0]
+    options = advice.partition("mailha switchover")[2].replace("\\\n", "").splitlines()[0]
     assert pair.run(f"switchover {options} --yes", on="bob").code == 0
     assert pair.cluster.active == "bob"

@@ -11,6 +11,7 @@ import pytest
 from fake_pair import registry, serving_pair
 from fake_pair.mail_clients import PASSWORD as IMAP_PASSWORD
 from lxml import etree
+from fake_pair.releases import offer_next_release
 from test_task_grow import PLACE, G, with_larger_local_disks
 from test_task_replace import with_new_machine, with_used_disk
 from test_task_setup import PASSWORD, SETUP, two_machines, without_scheduler  # noqa: F401
@@ -151,6 +152,7 @@ DRY_RUNS = [
     (bob_is_new, "replace bob --yes --bmc 192.0.2.125 --plug ''", ""),
     (with_used_disk, USED_DISK, ""),
     (serving_pair, "backup --stop --yes --no-dump mariadb -- true", ""),
+    (lambda: offer_next_release(serving_pair()), "update --release", ""),
     (serving_pair, JOIN, ""),
     (serving_pair, "setup --load-ports --debug", ""),
     (serving_pair, "setup --change --yes", NEW_TIMEOUT),

@@ -101,7 +101,8 @@ def test_killed_mariadb_is_recovered_by_its_old_release():
 def test_failed_start_does_not_return_to_the_old_release():
     pair = half_upgraded()
     pair.cluster.broken["dovecot_imapd", "bob"] = "no user is found"
-    assert "no user is found. Mail is down" in run(pair, "bob", 1)
+    output = run(pair, "bob", 1)
+    assert "no user is found" in output and "Mail is down" in output
     assert pair.cluster.active == ""
     pair.cluster.broken.clear()
     run(pair, "bob", 0)
