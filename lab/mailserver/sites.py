@@ -268,7 +268,7 @@ systemctl restart rspamd postgrey dovecot postfix@-
 
 FOR_OFFICE = Recipe("office", (
     "sudo", "cron", "postfix", "dovecot-imapd", "dovecot-lmtpd", "mariadb-server", "postgresql",
-    "redis-server", "slapd", "restic"), before=_ARCHIVE, after=_AS_INSTALLED)
+    "redis-server", "slapd", "restic", "nftables"), before=_ARCHIVE, after=_AS_INSTALLED)
 
 OFFICE = f"""
 {_POSTFIX}

@@ -29,6 +29,8 @@ postconf -e 'relayhost=[{OUTSIDE}]'; postfix reload
 mariadb -e "GRANT ALL ON webmail.* TO webmail@localhost IDENTIFIED BY 'secret'"
 echo '* * * * * root /usr/sbin/mailha here 2>/dev/null && touch /run/job' >/etc/cron.d/job
 install -d -o vmail /var/log/office
+nft 'table inet office {{ chain input {{
+    type filter hook input priority 0; tcp dport 389 iif eth0 drop; }}; }}'
 """
 
 CONTACTS = """cd /; mariadb -u webmail -psecret -Ne 'SELECT * FROM contacts' webmail
@@ -183,6 +185,9 @@ def test_opened_server_sends_the_queue_and_runs_the_jobs(lab, relay):
     assert not succeeds(lab, "alice", f"cd /etc/postfix; grep {ADDRESS} *.cf *.cidr")
     wait_for("the queued message", lambda: relay.subjects() == ["old"])
     message_arrives(lab, "again", ANNA, ANNA, PASSWORD, NEW_ADDRESS)
+    with pytest.raises(TimeoutError):
+        lab.connect(NEW_ADDRESS, 389, 3)
+    assert "dport 389" in sh(lab, "alice", "cat /var/lib/mailha/restore/firewall-alice")
     wait_for("the job", lambda: succeeds(lab, "alice", "test -e /run/job"))
     assert "already has a mail server" in words(task(lab, "alice", "restore", DIRECTORY, "--yes"))
 

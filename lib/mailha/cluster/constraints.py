@@ -112,3 +112,11 @@ def _is_sequential(resource_set: Element) -> bool:
 
 def _consecutive_pairs(steps: Sequence[frozenset[str]]) -> list[Pair]:
     return list(zip(steps, steps[1:]))
+
+
+def ban(name: str, resources: Iterable[str], condition: str) -> str:
+    """Return the constraint that bans resources where and while a rule's expression is true."""
+    references = "".join(f'<resource_ref id="{resource}"/>' for resource in resources)
+    return (f'<rsc_location id="{name}"><resource_set id="{name}-services">{references}'
+            f'</resource_set><rule id="{name}-rule" score="-INFINITY">{condition}</rule>'
+            "</rsc_location>")

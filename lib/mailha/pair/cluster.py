@@ -70,6 +70,10 @@ class Cluster:
         """Merge XML into the configuration."""
         self.node.run(MODIFY, stdin=patch, timeout=TIMEOUT)
 
+    def add_constraint(self, element: str) -> None:
+        """Add a constraint, or change the one with its id."""
+        self.modify(f"<configuration><constraints>{element}</constraints></configuration>")
+
     def modify_resource(self, patch: str) -> None:
         """Merge XML into an existing resource, which may be in a group."""
         command = ["cibadmin", "--modify", "--xml-pipe", "--scope", "resources"]

@@ -119,6 +119,17 @@ def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
     return nodes.pop()
 
 
+def require_stoppable(status: Status, server: str, stopped: Sequence[str], or_else: str = ""
+                      ) -> None:
+    """Raise errors.Failed unless a ban would stop the mail server. or_else: a second remedy."""
+    if server not in stopped:
+        raise errors.Failed(f"stopping '{server}' would also unmount a disk",
+                            remedy=f"order the disks before the services{or_else}")
+    if unmanaged := [name for name in stopped if name in status.unmanaged]:
+        raise errors.Failed(f"'{unmanaged[0]}' is unmanaged, so Pacemaker would not stop it",
+                            remedy=f"end the maintenance{or_else}")
+
+
 def read_site_list(machine: Machine) -> Contents:
     """Return the site list, or an empty list if the cluster has none. Raises errors.Failed."""
     try:
@@ -226,20 +237,13 @@ def ban(services: Collection[str], until: float) -> str:
 
     Unlike target-role it expires, so the mail services start again if this node dies.
     """
-    return _ban(UNIT, services, ban_end(until))
+    return constraints.ban(UNIT, services, ban_end(until))
 
 
 def restore_ban(services: Collection[str]) -> str:
     """Return the constraint that bans these resources from all nodes until it is deleted."""
-    return _ban(RESTORE_BAN, services,
-                f'<expression id="{RESTORE_BAN}-all" attribute="#uname" operation="defined"/>')
-
-
-def _ban(name: str, services: Collection[str], condition: str) -> str:
-    references = "".join(f'<resource_ref id="{service}"/>' for service in services)
-    return (f'<rsc_location id="{name}"><resource_set id="{name}-services">{references}'
-            f'</resource_set><rule id="{name}-rule" score="-INFINITY">{condition}</rule>'
-            "</rsc_location>")
+    any_node = f'<expression id="{RESTORE_BAN}-all" attribute="#uname" operation="defined"/>'
+    return constraints.ban(RESTORE_BAN, services, any_node)
 
 
 def ban_end(until: float) -> str:

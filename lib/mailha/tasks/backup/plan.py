@@ -101,16 +101,8 @@ def plan_backup(
             "a restore is unfinished, so the data may be incomplete",
             remedy="continue it with 'mailha restore'",
         )
-    if stop and view.service.server not in stopped:
-        raise errors.Failed(
-            f"stopping '{view.service.server}' would also unmount a disk",
-            remedy="order the disks before the services, or omit --stop",
-        )
-    if unmanaged := [name for name in stopped if name in status.unmanaged]:
-        raise errors.Failed(
-            f"'{unmanaged[0]}' is unmanaged, so Pacemaker would not stop it",
-            remedy="end the maintenance, or omit --stop",
-        )
+    if stop:
+        backup.require_stoppable(status, view.service.server, stopped, ", or omit --stop")
     dependents = constraints.closure(
         stopped, [*constraints.orders(situation.cib), *constraints.colocations(situation.cib)]
     )

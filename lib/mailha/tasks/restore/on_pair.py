@@ -102,17 +102,7 @@ class PairRestore(Restore):
             )
 
     def _require_stoppable(self) -> None:
-        server = self._view.service.server
-        if server not in self._stopped:
-            raise errors.Failed(
-                f"stopping '{server}' would also unmount a disk",
-                remedy="order the disks before the services",
-            )
-        for name in sorted(set(self._cluster.status().unmanaged).intersection(self._stopped)):
-            raise errors.Failed(
-                f"'{name}' is unmanaged, so Pacemaker would not stop it",
-                remedy="end the maintenance",
-            )
+        backup.require_stoppable(self._cluster.status(), self._view.service.server, self._stopped)
         if units.running(self.node, [f"{backup.UNIT}.service"]):
             raise errors.Failed(
                 "a backup is running",
@@ -200,8 +190,7 @@ class PairRestore(Restore):
             self._require_stoppable()
             self.record.done.append(_BANNED)
             self.save()
-            ban = backup.restore_ban(self._stopped)
-            self._cluster.modify(f"<configuration><constraints>{ban}</constraints></configuration>")
+            self._cluster.add_constraint(backup.restore_ban(self._stopped))
             transitions.wait_for(self.node, self._stopped)
             for name in filter(self._cluster.status().places.get, self._stopped):
                 raise errors.Failed(f"'{name}' did not stop", remedy="'mailha why' shows the cause")

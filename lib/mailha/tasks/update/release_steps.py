@@ -7,6 +7,7 @@ import json
 import time
 from typing import Collection
 
+from mailha.cluster import constraints
 from mailha.cluster.update_labels import KNOWN_USERS, RELEASE_PIN
 from mailha.common import errors
 from mailha.findings import catalog
@@ -58,13 +59,8 @@ class ReleaseStep(ClusterStep):
         return False
 
     def _ban(self, name: str, tag: str, condition: str) -> None:
-        references = "".join(f'<resource_ref id="{member}"/>' for member in self._members)
-        self._cluster.modify(
-            f'<configuration><constraints><rsc_location id="{name}">'
-            f'<resource_set id="{name}-set">{references}</resource_set>'
-            f'<rule id="{name}-rule" score="-INFINITY"><{tag} id="{name}-test" {condition}/></rule>'
-            "</rsc_location></constraints></configuration>"
-        )
+        expression = f'<{tag} id="{name}-test" {condition}/>'
+        self._cluster.add_constraint(constraints.ban(name, self._members, expression))
 
     def _pin(self, node: str) -> None:
         self._ban(RELEASE_PIN, "expression", f'attribute="#uname" operation="ne" value="{node}"')
