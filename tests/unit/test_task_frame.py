@@ -14,6 +14,7 @@ from lxml import etree
 from fake_pair.releases import offer_next_release
 from test_task_grow import PLACE, G, with_larger_local_disks
 from test_task_replace import with_new_machine, with_used_disk
+from test_task_restore import half_restored, with_data
 from test_task_setup import PASSWORD, SETUP, two_machines, without_scheduler  # noqa: F401
 from test_task_setup_running import of_an_earlier_release, with_new_services, without_relay
 from test_task_setup_undo import finished_pair
@@ -153,6 +154,9 @@ DRY_RUNS = [
     (with_used_disk, USED_DISK, ""),
     (serving_pair, "backup --stop --yes --no-dump mariadb -- true", ""),
     (lambda: offer_next_release(serving_pair()), "update --release", ""),
+    (with_data, "restore /backup --yes --ignore mariadb", ""),
+    (half_restored, "restore --undo", ""),
+    (two_machines, "restore /backup --pair-is-gone --address 192.0.2.201", ""),
     (serving_pair, JOIN, ""),
     (serving_pair, "setup --load-ports --debug", ""),
     (serving_pair, "setup --change --yes", NEW_TIMEOUT),

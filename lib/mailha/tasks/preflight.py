@@ -51,14 +51,19 @@ def own_python(node: Node) -> str:
     return "" if libraries.is_system_python(python) else python
 
 
-def require_tools(nodes: Sequence[Node]) -> None:
-    """Raise errors.Failed if a node is isolated, lacks a program, or has another mailha."""
+def require_not_isolated(nodes: Sequence[Node]) -> None:
+    """Raise errors.Failed for a machine on which a backup is being tested."""
     for node in nodes:
         if node.exists(ISOLATED):
             raise errors.Failed(
                 f"{node.name} has a restored site that is still isolated",
                 remedy="run 'mailha restore --pair-is-gone' there, or install that machine again",
             )
+
+
+def require_tools(nodes: Sequence[Node]) -> None:
+    """Raise errors.Failed if a node lacks a program, or has a different release of mailha."""
+    for node in nodes:
         missing = [package for program, package in TOOLS.items() if not node.has_program(program)]
         if not node.succeeds(shell(HAS_LXML)):
             if python := own_python(node):

@@ -106,7 +106,8 @@ class FakeCluster:
         usable = sorted(self.online - self.standby)
         chosen, wanted = self._choose(usable), {}
         clones = self.cib.xpath("//clone//primitive/@id")
-        banned = self.cib.xpath("//rsc_location[rule/date_expression]//resource_ref/@id")
+        everywhere = "rule/date_expression or rule/expression[@operation='defined']"
+        banned = self.cib.xpath(f"//rsc_location[{everywhere}]//resource_ref/@id")
         self.active = ""
         for resource in cib.all_resources(self.configuration()):
             name = resource.identifier

@@ -194,6 +194,7 @@ def require_fresh(view: View, site: Site, nodes: Sequence[Node], *, is_resumed: 
             remedy=f"if it is the new machine: hostnamectl set-hostname {new.name}",
         )
     preflight.require_tools(nodes)
+    preflight.require_not_isolated(nodes)
     if not is_resumed and "<primitive" in (new.read(f"{corosync.CIB}/cib.xml") or ""):
         raise errors.Failed(
             f"{new.name} has a cluster configuration, so it is not freshly installed",

@@ -51,7 +51,7 @@ def choose(machine: Machine, saved: ExtractedBackup, new: str) -> list[str]:
 def require_unused(machine: Machine, site: Contents) -> None:
     """Raise errors.Failed if an address of the pair answers. add() also asks by ARP."""
     for ip in sorted(set(site.floating) - machine.sockets.local_addresses()):
-        if local(machine).succeeds(["ping", "-c", "1", "-W", "2", ip]):
+        if local(machine).succeeds(["ping", "-c", "1", "-W", "1", ip]):
             raise errors.Failed(f"another machine has {ip}", remedy=_STILL_ALIVE)
 
 

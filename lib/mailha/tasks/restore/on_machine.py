@@ -45,12 +45,12 @@ class MachineRestore(Restore):
 
     def unfinished(self) -> RestoreRecord | None:
         """Return the record of a restore that has begun."""
-        return record.read(DIRECTORY)
+        return record.read(self.machine.root + DIRECTORY)
 
     def save(self) -> None:
         """Write the record."""
         self.node.make_directory(DIRECTORY)
-        record.write(DIRECTORY, self.record)
+        record.write(self.machine.root + DIRECTORY, self.record)
 
     def plan(self, saved: ExtractedBackup) -> Iterator[str]:
         """Complete a new record. Yield what the administrator must know."""

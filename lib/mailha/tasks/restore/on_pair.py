@@ -55,7 +55,7 @@ class PairRestore(Restore):
 
     def unfinished(self) -> RestoreRecord | None:
         """Return the record of a restore that has begun."""
-        if not os.path.lexists(f"{self._disks[0]}/{WORK}"):
+        if not self.machine.files.exists(f"{self._disks[0]}/{WORK}"):
             return None
         with places.own_directory(self._disks[0], WORK) as work:
             return record.read(work)
@@ -169,9 +169,12 @@ class PairRestore(Restore):
 
     def recover(self, error: errors.MailhaError, say: Reporter) -> str:
         """Undo a restore that has failed. Return the error, followed by the result."""
-        if self.record.is_undoing or _COMPLETE in self.record.done:
+        if self.record.is_undoing:
             return str(error)
         try:
+            if _COMPLETE in self.record.done:  # the services may have changed the data already
+                self._cluster.delete("rsc_location", backup.RESTORE_BAN)
+                return f"{error}. The pair has the restored data; 'mailha restore' finishes"
             self._require_disks()
             self.record.is_undoing = True
             self.save()
@@ -229,7 +232,7 @@ class PairRestore(Restore):
         if not self._cluster.locate(server) and not is_disabled and not self.record.is_undoing:
             raise errors.Failed(
                 f"'{server}' does not start with the restored data",
-                remedy="fix the cause that 'mailha status' shows, and run 'mailha restore'; or "
-                "bring the previous data back with 'mailha restore --undo'",
+                remedy="fix the cause that 'mailha status' shows, or bring the previous data back "
+                "with 'mailha restore --undo'",
             )
         self._require_disks()

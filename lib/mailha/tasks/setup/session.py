@@ -158,6 +158,7 @@ class Setup:
         nodes = [self._here, other]
         self._questions.require_known(answers_file.QUESTIONS, [node.name for node in nodes])
         preflight.require_tools(nodes)
+        preflight.require_not_isolated(nodes)
         return nodes
 
     def _follow_migration(self, nodes: Sequence[Node]) -> None:
