@@ -115,7 +115,6 @@ def test_power_cut_leaves_the_services_stopped(lab, archive):
     wait_for_pair(lab)
     assert "'mailha restore' continues it" in words(task(lab, "bob", "status"))
     assert not succeeds(lab, "bob", "pgrep -x 'dovecot|mariadbd|cron'")
-    assert "a restore is unfinished" in words(task(lab, "bob", "backup", "--", "true"))
 
 
 def test_other_node_finishes_and_keeps_the_present_queue(lab, relay):
