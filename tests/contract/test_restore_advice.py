@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The commands of docs/backup.md that recover new mail after a restore, with a real Dovecot."""
+"""The commands of docs/restore.md that recover new mail after a restore, with a real Dovecot."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from mailserver.recipe import DOVECOT
 from twonode import image, layer
 from twonode.bare import BareSandbox
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/backup.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/restore.md"
 SUITE = "bookworm"
 """The release whose Dovecot reads the configuration below."""
 
@@ -22,8 +22,9 @@ anna="-u anna@example.org"
 save() { printf 'Subject: %s\n\nx\n' "$2" | doveadm save $anna -m "$1"; }
 back_up() { cp -a /var/vmail/anna /root/saved; }
 restore() {
-    mkdir /var/vmail/.before-restore-1
-    mv /var/vmail/anna /var/vmail/.before-restore-1
+    aside=/var/lib/mailha-disk/.before-restore-1/var/vmail
+    mkdir -p $aside
+    mv /var/vmail/anna $aside
     cp -a /root/saved /var/vmail/anna
 }
 """
@@ -64,8 +65,8 @@ def sh(request):
 
 def recover(sh):
     """Run the manual's commands, and return each message as "FOLDER: SUBJECT"."""
-    [commands] = re.findall(r"```sh\n(.*?)```", PAGE.read_text().partition("### Everything")[2],
-                            re.DOTALL)
+    blocks = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    [commands] = [block for block in blocks if ".before-restore" in block]
     sh(commands)
     table = sh("doveadm -f tab fetch $anna 'mailbox hdr.subject' all")
     return sorted(table.replace("\t", ": ").splitlines()[1:])
