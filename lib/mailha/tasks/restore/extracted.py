@@ -180,7 +180,7 @@ def own_files(machine: Machine, directories: Collection[str], name: str) -> list
 
 
 def _require_only_root_writes(file: str) -> None:
-    """A backup brings programs and accounts, so whoever can change it can become root."""
+    """A backup brings programs and accounts, so a user who can change it can become root."""
     for path in (Path(file), *Path(file).parents):
         status = path.lstat()
         is_open = status.st_mode & 0o022 and not status.st_mode & stat.S_ISVTX

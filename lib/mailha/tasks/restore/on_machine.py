@@ -34,9 +34,6 @@ from mailha.tasks.restore.record import Restore, RestoreRecord
 
 DIRECTORY = os.path.dirname(RESTORED)
 
-OPEN = "open"
-"""The key of the step that ends the isolation."""
-
 LISTEN_TIMEOUT = 120.0
 
 
@@ -147,7 +144,7 @@ class MachineRestore(Restore):
             *steps,
             step("address", f"add {new or site.address}", lambda: address.add(machine, saved, new)),
             step("queue", "queue the backup's waiting mail", lambda: self._copy_queues(saved)),
-            step(OPEN, "end the isolation", lambda: isolation.end(machine)),
+            step("open", "end the isolation", lambda: isolation.end(machine)),
             step("", "start the services and the jobs", lambda: self._start(saved)),
         ]
 
@@ -174,7 +171,7 @@ class MachineRestore(Restore):
         export = {**json.loads(accounts.snapshot(saved.files, site)), "node": "", "keys": {}}
         warnings = accounts.receive(machine, site, json.dumps(export))
         node.remove(accounts.FILE, accounts.BASE)
-        if node.exists(programs.TRUSTED_TABLE):  # whoever gets a node's address could relay
+        if node.exists(programs.TRUSTED_TABLE):  # any host with a node's old address could relay
             node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
         if node.has_program("locale-gen"):  # a database may need one of the site's locales
             node.attempt(["locale-gen"], timeout=configuration.SCAN_TIMEOUT)
