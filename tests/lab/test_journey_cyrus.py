@@ -18,7 +18,7 @@ from journeys import healthy, messages_to, repeat_until_success, succeed, switch
 from mirrored import active, other, task
 from restoring import DIRECTORY, extract, save
 from waiting import wait_for
-from whole_sites import check, sh, succeeds
+from whole_sites import check, sh, succeeds, wait_for_pair
 
 pytestmark = pytest.mark.each_debian
 
@@ -90,8 +90,9 @@ def test_drill_loses_no_message(lab, traffic):
     message_arrives(lab, "first")
     assert " s  alice fenced\n" in drill(lab, USER, PASSWORD)
     assert has_old_mail(lab)
-    seen_by_alice = lab.execute("alice", ["mailha", "status", "--here"], timeout=60, check=False)
-    assert re.search(r"Last failover +\d.*Last drill +\d", seen_by_alice.stdout, re.S)
+    wait_for_pair(lab)  # the drill waits only for alice's SSH server
+    wait_for("the history on alice", lambda: re.search(
+        r"(?s)Last failover +\d.*Last drill +\d", task(lab, "alice", "status", "--here").stdout))
 
 
 def test_failover_sends_alerts(remote_server):
