@@ -67,7 +67,7 @@ def standby_changes(
             f"{len(names)} packages in the same versions as on {pair.active.name}, "
             f"including {' '.join(examples[:MAX_NAMES])}"
         )
-        items.append(("  Installs", text))
+        items.append(("  Installs", text if names[1:] else names[0]))
     if software.remove:
         items.append(("  Removes", " ".join(software.remove)))
     if conflicts:
