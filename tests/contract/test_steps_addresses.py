@@ -10,6 +10,7 @@ from mailha.common import errors
 from mailha.flow import delivery
 from mailha.products import programs
 from mailha.steps import address_unit
+from mailha.steps.configuration import files_with_address
 from mailha.tasks.setup.steps import addresses, kept
 from mailserver import recipe
 from twonode import layer
@@ -42,11 +43,11 @@ def test_address_that_drops_pings_is_in_use(machines):
 
 def test_old_address_is_found_although_a_place_is_missing(machines):
     pair = machines.plan(directories=[])
-    assert addresses.files_with_address(pair, [ADDRESS]) == []
+    assert files_with_address(pair.nodes, pair.site.contents, [ADDRESS]) == []
     pair.site.contents = pair.site.contents._replace(files=["/srv/missing"])
     for path in ("/etc/a b.conf", "/etc/a.conf.before-mailha"):
         machines.bob.write(path, f"host = {ADDRESS}\n")
-    assert addresses.files_with_address(pair, [ADDRESS]) == ["/etc/a b.conf"]
+    assert files_with_address(pair.nodes, pair.site.contents, [ADDRESS]) == ["/etc/a b.conf"]
 
 
 def test_postfix_reads_its_changed_settings_and_delivers(machines):

@@ -13,7 +13,7 @@ import glob
 import os
 import re
 from contextlib import suppress
-from typing import Iterator, Sequence
+from typing import Collection, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node import editor
@@ -23,6 +23,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.copying import COPY_TIMEOUT, rsync
 from mailha.pair.node import Node, local
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.services import contents, guards
 from mailha.services.contents import Contents
 from mailha.site.model import Pair
@@ -105,11 +106,19 @@ def bound_files(
     return bound
 
 
-def files_with(machine: Machine, site: Contents, addresses: Sequence[str]) -> list[str]:
-    """Return the site's files that mention one of these addresses."""
-    wanted = node_identity.Identity("", addresses)
-    files = _copied_text_files(machine, site.to_json())
-    return [path for path, text in files if wanted.found_in(text)]
+def files_with_address(nodes: Sequence[Node], site: Contents, old: Collection[str]) -> list[str]:
+    """Return the files on these nodes that contain an old address outside of a comment."""
+    if not old:
+        return []
+    pattern = "^[^#]*(^|[^0-9a-f.#])(" + "|".join(old).replace(".", r"\.") + r")($|[^0-9a-f])"
+    places = ["/etc", "/usr/local", *site.files]
+    search = ["grep", "-rIlsEZ", f"--exclude=*{BACKUP_SUFFIX}", pattern, *places]
+    paths: set[str] = set()
+    for node in nodes:
+        # 1: no file matches. 2: a place is missing, as those on the mail disk are on the standby.
+        listing = node.run(search, timeout=SCAN_TIMEOUT, accept=(0, 1, 2))
+        paths.update(listing.split("\0")[:-1])
+    return sorted(paths)
 
 
 @remote("configuration.node_specific_files")

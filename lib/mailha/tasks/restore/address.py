@@ -97,7 +97,7 @@ def _replace(machine: Machine, site: Contents, lost: list[str]) -> str:
     texts = address_files.corrected_texts(machine, site.address, site.address6, lost)
     for path, text in texts.items():
         editing.rewrite(machine, path, text)
-    files = configuration.files_with(machine, site, lost)
+    files = configuration.files_with_address([local(machine)], site, lost)
     return (
         f"warning: the site no longer has {errors.join_names(lost)}; change the MX, A, PTR and SPF "
         f"records{', and these files: ' if files else ''}{' '.join(files)}"

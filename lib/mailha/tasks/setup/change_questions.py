@@ -16,7 +16,7 @@ from mailha.pair.keys import authorize_peer
 from mailha.pair.node import Node
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair, Site
-from mailha.steps import runner
+from mailha.steps import configuration, runner
 from mailha.steps.watchdog_config import WatchdogConfig, read_config
 from mailha.tasks import roles, task, unit
 from mailha.tasks.setup import (
@@ -352,7 +352,7 @@ class ChangeQuestions:
         managed: set[str] = set()
         for node in pair.nodes:
             managed.update(addresses.WriteAddresses(node, ip, ip6, planned.old).files())
-        files = addresses.files_with_address(pair, planned.old)
+        files = configuration.files_with_address(pair.nodes, pair.site.contents, planned.old)
         if unmanaged := [path for path in files if path not in managed]:
             self._terminal.warn(
                 f"setup does not change {' '.join(planned.old)} in "

@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import json
-from typing import Collection, NamedTuple, Sequence, Union
+from typing import NamedTuple, Sequence, Union
 
 from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
@@ -17,7 +17,7 @@ from mailha.node.sockets import canonical
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
-from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY
+from mailha.pair.paths import DIRECTORY
 from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.postfix.settings import MAIN_CF
@@ -33,6 +33,7 @@ from mailha.site.addresses import (
 from mailha.site.model import Pair
 from mailha.site.patch import Patch
 from mailha.steps import cluster, transitions, units
+from mailha.steps.configuration import files_with_address
 from mailha.steps.step import Step
 
 CHANGED = f"{DIRECTORY}/addresses-changed"
@@ -147,7 +148,7 @@ def require_unbound(pair: Pair, old_address: str) -> None:
     for row in map(str.split, pair.active.run(["ss", "-Hltnp"]).splitlines()):
         if canonical(row[3].rpartition(":")[0]) == old_address:
             program = "".join(row[5:]).partition('"')[2].partition('"')[0] or "a service"
-            files = files_with_address(pair, [old_address])
+            files = files_with_address(pair.nodes, pair.site.contents, [old_address])
             raise errors.Failed(
                 f"{program} listens on {row[3]}, and would not start without that address"
                 + (f" (see {errors.join_names(files)})" if files else ""),
@@ -159,21 +160,6 @@ def require_unbound(pair: Pair, old_address: str) -> None:
 def _required_address(machine: Machine, agent: str) -> str:
     product = survey.product(agent)
     return product.address(machine) if product else ""
-
-
-def files_with_address(pair: Pair, old: Collection[str]) -> list[str]:
-    """Return the files on either node that contain an old address outside of a comment."""
-    if not old:
-        return []
-    pattern = "^[^#]*(^|[^0-9a-f.#])(" + "|".join(old).replace(".", r"\.") + r")($|[^0-9a-f])"
-    places = ["/etc", "/usr/local", *pair.site.contents.files]
-    search = ["grep", "-rIlsEZ", f"--exclude=*{BACKUP_SUFFIX}", pattern, *places]
-    paths: set[str] = set()
-    for node in pair.nodes:
-        # 1: no file matches. 2: a place is missing, as those on the mail disk are on the standby.
-        listing = node.run(search, timeout=units.RELOAD_TIMEOUT, accept=(0, 1, 2))
-        paths.update(listing.split("\0")[:-1])
-    return sorted(paths)
 
 
 def ipv4_only_ports(node: Node) -> list[int]:
