@@ -173,8 +173,8 @@ def test_ban_is_renewed_and_its_expiry_fails_the_backup(monkeypatch, pause, word
 
     begin = machine.clock.monotonic()
     monkeypatch.setattr(operation.pacemaker, "status", slow_stop)
-    running = operation.Backup(machine, operation.BackupPlan("bob", [], [], [], ["imapd"], []),
-                               Description("bob", 0, [], {}), lambda line: None)
+    plan = operation.BackupPlan("bob", Description("bob", 0, [], {}), [], ["imapd"], [])
+    running = operation.Backup(machine, plan, lambda line: None)
     if words:
         with pytest.raises(errors.Failed, match=words):
             running._stop_services()
@@ -205,9 +205,9 @@ def test_backup_fails_if_the_disk_moves_during_the_program(tmp_path, monkeypatch
         machine.children.answer([program])
 
     def run(*command):
-        plan = operation.BackupPlan("bob", ["/"], [str(tmp_path / "moved")], [], [], ["lib"])
-        described = Description("bob", 0, [], {})
-        return operation.Backup(machine, plan, described, lambda line: None).run(command)
+        described = Description("bob", 0, [str(tmp_path / "moved")], {"/": ""})
+        plan = operation.BackupPlan("bob", described, [], [], ["lib"])
+        return operation.Backup(machine, plan, lambda line: None).run(command)
 
     assert run("test", "-e") == 1 and not is_guarded
     with pytest.raises(errors.Failed, match="aborted, because Pacemaker is stopping 'lib' on bob"):

@@ -18,6 +18,7 @@ from mailha.site import backup_programs, history, watch_settings
 from mailha.site.backup import DIRECTORY
 from mailha.site.backup_target import MIN_WRITTEN, TargetCheck
 from mailha.tasks.backup import plan as operation
+from mailha.tasks.description import Description
 
 
 def target_check(command, warnings, machine=None, disk="/srv"):
@@ -101,8 +102,8 @@ def back_up(pair, monkeypatch):  # noqa: F811
         pair.machine.clock.sleep(1)
         return call(pair.machine, "backup", *shlex.split(command))
 
-    monkeypatch.setattr("mailha.tasks.backup.command.plan_backup",
-                        lambda *_, **__: operation.BackupPlan("alice", [], ["/etc"], [], [], []))
+    plan = operation.BackupPlan("alice", Description("alice", 0, ["/etc"], {}), [], [], [])
+    monkeypatch.setattr("mailha.tasks.backup.command.plan_backup", lambda *_, **__: plan)
     return run
 
 

@@ -87,6 +87,7 @@ def empty_mail(top):
         (lambda top: (top / DUMP).write_text("x\n-- Dump completed"), "is damaged", "mariadb"),
         (lambda top: (top / DUMP).unlink(), "no dump of mariadb", "mariadb"),
         (lambda top: describe(top, format=2), "has format 2", ""),
+        (lambda top: describe(top, dumps=["mariadb"]), "is damaged", ""),
         (lambda top: Path(f"{top}{description.FILE}").write_text("{"), "is damaged", ""),
         (lambda top: shutil.rmtree(top / "var"), "not a whole backup", ""),
         (lambda top: (top / DUMP).chmod(0o666), "other users than root", ""),
@@ -101,6 +102,12 @@ def test_damaged_backup_is_refused(saved, damage, message, name):
     assert str(refusal.value).partition("--ignore ")[2] == name
     if name:
         assert ("mariadb" in verify(saved, name)) == (name != "mariadb")
+
+
+def test_description_with_fewer_or_more_facts_is_not_called_damaged(saved):
+    file = Path(f"{saved}{description.FILE}")
+    file.write_text(file.read_text().replace('"networks"', '"fact_of_a_later_release"'))
+    assert verify(saved) == ["mariadb"]
 
 
 def test_mailbox_that_was_deleted_during_the_backup_is_only_a_warning(saved):

@@ -57,7 +57,7 @@ def _convert(kind: Any, value: Any) -> Any:
     if isinstance(kind, type) and dataclasses.is_dataclass(kind) and isinstance(value, dict):
         return kind(**{field.name: _convert(_type_of(kind, field.name), value[field.name])
                        for field in dataclasses.fields(kind) if field.name in value})
-    if isinstance(value, _JSON_TYPES.get(kind, ())):
+    if kind is Any or isinstance(value, _JSON_TYPES.get(kind, ())):
         return value
     raise TypeError(f"{value!r} is not of type {kind}")
 

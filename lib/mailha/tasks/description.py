@@ -12,20 +12,20 @@ import itertools
 import json
 import os
 import stat
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field
 from typing import Any, Callable, Iterator
 
 from mailha.check import safety
 from mailha.common import errors
-from mailha.node import firewall
+from mailha.node import documents, firewall
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.services.contents import Contents
-from mailha.site import backup, observation, survey
+from mailha.site import backup, survey
 from mailha.site.docker import engine, storage
 from mailha.site.packages import BASE
 from mailha.status.gather import View
-from mailha.steps import apt, docker, packages, rpm, skeleton
+from mailha.steps import apt, docker, packages, private_ports, rpm, skeleton
 
 FILE, CIB = f"{backup.DIRECTORY}/description.json", f"{backup.DIRECTORY}/cib.xml"
 FORMAT = 1
@@ -76,18 +76,13 @@ class Description:
     networks: list[str] = field(default_factory=list)
 
 
-def collect(
-    machine: Machine, view: View, warn: Callable[[str], None], *, is_stopped: bool
-) -> Description:
-    """Describe the running site. A fact that cannot be read must not prevent the backup."""
+def add_machine(
+    machine: Machine, view: View, result: Description, warn: Callable[[str], None]
+) -> None:
+    """Add what a fresh machine needs. A fact that cannot be read must not prevent the backup."""
     site = backup.read_site_list(machine)
-    resources = backup.resources(view.situation.cib, view.service.server)
-    points = backup.mount_points(machine, resources.disks, site)
-    paths = backup.paths(machine, resources.members, site, points)
-    result = Description(view.situation.here, machine.clock.wall(), paths, points, is_stopped)
-    result.dumps = {dump.name: "" for dump in backup.databases(machine, resources.members, site)}
     if not site.group:
-        return result  # only the same cluster can restore this backup
+        return  # only the same cluster can restore this backup
     for subject, add in (
         ("packages", _add_software),
         ("firewalls", _add_firewalls),
@@ -97,7 +92,6 @@ def collect(
             add(machine, view, site, result)
         except errors.MailhaError as error:
             warn(f"the backup does not describe the {subject} completely: {error}")
-    return result
 
 
 def _add_software(machine: Machine, view: View, site: Contents, result: Description) -> None:
@@ -128,14 +122,9 @@ def _add_firewalls(machine: Machine, view: View, site: Contents, result: Descrip
         facts = safety.facts_of(machine, name)
         if not isinstance(facts, str):
             result.firewalls[name] = facts.ports.rules
-    rules = firewall.read(machine)
-    result.firewalls[result.node] = firewall.as_text(rules)
-    ports = sorted(observation.public_ports(site) - engine.public_ports(site) - {survey.SMTP})
+    result.firewalls[result.node] = firewall.as_text(firewall.read(machine))
     with contextlib.suppress(errors.Failed):  # some rules cannot be tested; the text has them
-        networks = firewall.named_networks(rules, 4)
-        closed = firewall.closed_ports(machine, rules, site.address, ports, networks)
-        if len(closed) < len(ports):  # otherwise the clients come in a way that was not tried
-            result.closed = {str(port): clients for port, clients in closed.items()}
+        result.closed = private_ports.find(machine, site.floating, private_ports.filtered(site))
 
 
 def _add_containers(machine: Machine, view: View, site: Contents, result: Description) -> None:
@@ -194,7 +183,7 @@ def read(saved: Machine) -> Description:
                 f"reads format {FORMAT}",
                 remedy="install the release that made the backup, or a later one",
             )
-        return Description(**{known.name: members[known.name] for known in fields(Description)})
+        return documents.load(Description, members)
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise errors.Failed(
             f"{saved.root}{FILE} is damaged: {error}",

@@ -29,10 +29,10 @@ from mailha.tasks.backup.plan import Backup, BackupPlan, plan_backup
 DESCRIPTION = """\
 Dump the databases, and run COMMAND with these paths as additional arguments:
 the site's data directories, the configuration, and the dumps with a description
-of the site for 'mailha restore'. COMMAND inherits
-your environment. It reads the files while they are in use, unless you specify
---stop. On the standby the command does nothing. A failover or switchover
-aborts the backup. 'mailha status' shows the result."""
+of the site for 'mailha restore'. COMMAND inherits your environment. It reads
+the files while they are in use, unless you specify --stop. On the standby the
+command does nothing. A failover or switchover aborts the backup.
+'mailha status' shows the result."""
 
 EPILOG = """\
 examples:
@@ -107,7 +107,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         plan = _plan(machine, terminal, options, view)
         if plan is None:
             return 0
-        targets = TargetCheck(machine, plan.points, plan.paths, calls, terminal.warn)
+        points, paths = list(plan.described.points), plan.described.paths
+        targets = TargetCheck(machine, points, paths, calls, terminal.warn)
         targets.check_command()
     except errors.MailhaError as error:
         if not options.dry_run:
@@ -133,8 +134,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         task.require_shown(_outline(plan), _outline(current))
         plan = current or plan
     with recorder.running():
-        described = description.collect(machine, view, terminal.warn, is_stopped=options.stop)
-        code = Backup(machine, plan, described, terminal.line).run(command, targets.check_process)
+        description.add_machine(machine, view, plan.described, terminal.warn)
+        code = Backup(machine, plan, terminal.line).run(command, targets.check_process)
         ending = f"{command[0]} {describe_exit(code)}"
         recorder.record("" if backup_programs.has_saved(calls, code) else ending)
     if code:
@@ -203,7 +204,7 @@ def _show_plan(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None
     if plan.stopped:
         terminal.line(f"{plan.node}: stop {', '.join(plan.stopped)}")
     terminal.line(f"{plan.node}: run {command[0] if command else 'COMMAND'} with these paths:")
-    for path in plan.paths:
+    for path in plan.described.paths:
         terminal.line(f"  {shlex.quote(errors.printable(path))}")
     if plan.stopped:
         terminal.line(f"{plan.node}: start the services")

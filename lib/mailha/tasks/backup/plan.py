@@ -76,15 +76,13 @@ class BackupPlan(NamedTuple):
     """What one backup does.
 
     node: this node.
-    points: the mount points.
-    paths: the arguments for the backup program.
+    described: has the mount points, and the paths for the backup program.
     stopped: the resources to stop.
     watched: the backup is aborted if one of these resources stops.
     """
 
     node: str
-    points: list[str]
-    paths: list[str]
+    described: Description
     databases: list[DatabaseDump]
     stopped: list[str]
     watched: list[str]
@@ -115,23 +113,18 @@ def plan_backup(
         if name not in dependents and situation.here in status.places.get(name, ()):
             watched.append(name)
     points = backup.mount_points(machine, resources.disks, site)
-    return BackupPlan(
-        situation.here,
-        sorted(points),
-        backup.paths(machine, resources.members, site, points),
-        backup.databases(machine, resources.members, site),
-        stopped,
-        watched,
-    )
+    paths = backup.paths(machine, resources.members, site, points)
+    databases = backup.databases(machine, resources.members, site)
+    described = Description(situation.here, machine.clock.wall(), paths, points, is_stopped=stop)
+    described.dumps = {database.name: "" for database in databases}
+    return BackupPlan(situation.here, described, databases, stopped, watched)
 
 
 class Backup:
     """Runs a backup plan. Its methods raise errors.Failed and KeyboardInterrupt."""
 
-    def __init__(
-        self, machine: Machine, planned: BackupPlan, described: Description, say: Reporter
-    ) -> None:
-        self._description = described
+    def __init__(self, machine: Machine, planned: BackupPlan, say: Reporter) -> None:
+        self._description = planned.described
         self._machine = machine
         self._plan = planned
         self._say = say
@@ -154,7 +147,7 @@ class Backup:
                 self._stop_services()
             description.write(self._machine, self._description)
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
-            return self._run_in_scope([*command, *self._plan.paths], observe)
+            return self._run_in_scope([*command, *self._description.paths], observe)
 
     @contextlib.contextmanager
     def _deferring_signals(self) -> Iterator[None]:
@@ -177,7 +170,7 @@ class Backup:
     @contextlib.contextmanager
     def _holding_mounts(self) -> Iterator[None]:
         try:
-            for point in self._plan.points:
+            for point in self._description.points:
                 try:
                     self._descriptors.append(os.open(self._machine.root + point, os.O_DIRECTORY))
                 except OSError as error:

@@ -15,9 +15,9 @@ from mailha.site import observation
 from mailha.site.docker import engine
 from mailha.site.model import Pair
 from mailha.steps import packages
+from mailha.steps.private_ports import MACHINE_PORTS
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup.steps.baseline import RehearsalResults
-from mailha.tasks.setup.steps.ports import MACHINE_PORTS
 
 TABLE = "inet mailha_rehearsal"
 

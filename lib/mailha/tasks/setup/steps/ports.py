@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 from dataclasses import asdict
 from typing import Any, Sequence
 
@@ -14,44 +13,17 @@ from mailha.pair.calls import remote
 from mailha.pair.node import CommandFailed, Node
 from mailha.pair.paths import MARKER
 from mailha.pair.software import install_hint
-from mailha.products.bluemind.firewall import internal_ports
 from mailha.services import contents, records
-from mailha.site import closed_ports, observation
-from mailha.site.docker import engine
+from mailha.site import closed_ports
 from mailha.site.model import Pair
-from mailha.steps import drbd, packages
+from mailha.steps import packages, private_ports
 from mailha.steps.state import Uncommitted
-
-MACHINE_PORTS = (22, 2224, 3121, 5403, drbd.PORT)
-"""SSH and the cluster's ports."""
-
-NEVER_CLOSED = (25, *MACHINE_PORTS)
-"""For SMTP, an outdated list of senders would bounce mail."""
 
 
 @remote("ports.closed_today")
 def _closed_today(machine: Machine, ip: str, ports: Sequence[int]) -> dict[str, list[str]]:
-    """Return the ports that the single server closes, each with the networks that it admits."""
-    rules = firewall.read(machine)
-    if not rules:
-        return {}
-    ports = sorted(set(ports) - internal_ports(rules))
-    admitted: dict[int, set[str]] = {port: set() for port in ports}
-    for address in routes.addresses_of(machine, routes.interface_for(machine, ip)):
-        version = ipaddress.ip_address(address).version
-        closed = firewall.closed_ports(machine, rules, address, ports)
-        if closed:
-            closed = firewall.closed_ports(
-                machine, rules, address, ports, firewall.named_networks(rules, version)
-            )
-        for port in ports:
-            admitted[port].update(closed.get(port, [firewall.EVERYONE[version]]))
-    public = [port for port in ports if firewall.EVERYONE[4] in admitted[port]]
-    if not public:
-        return {}  # the clients of a working server must come in some way that was not tried
-    return {
-        str(port): sorted(admitted[port]) for port in ports if port not in (*public, *NEVER_CLOSED)
-    }
+    addresses = routes.addresses_of(machine, routes.interface_for(machine, ip))
+    return private_ports.find(machine, addresses, ports)
 
 
 @remote("ports.open_ports")
@@ -79,10 +51,8 @@ def exposed(pair: Pair) -> dict[Node, dict[str, list[str]]]:
 
     Raises CommandFailed if that is unknown.
     """
-    listed = pair.site.contents
-    # Docker opens its own ports, past the rules for incoming connections.
-    filtered = observation.public_ports(listed) - engine.public_ports(listed)
-    today = pair.active.call(_closed_today, ip=pair.site.ip, ports=sorted(filtered))
+    filtered = private_ports.filtered(pair.site.contents)
+    today = pair.active.call(_closed_today, ip=pair.site.ip, ports=filtered)
     if not today:
         return {}
     by_node = {}
