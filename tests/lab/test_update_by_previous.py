@@ -4,6 +4,8 @@
 This release then restores a backup of the previous one.
 """
 
+import contextlib
+
 import pytest
 
 from bare_machines import let_in, machines, message_arrives, set_up_unattended
@@ -24,14 +26,21 @@ OFFER = r"""mkdir /var/cache/offer; cd /var/cache/offer; mv /root/new.deb .
 echo "deb [trusted=yes] file:$PWD ./" >/etc/apt/sources.list.d/offer.list"""
 
 
-@pytest.fixture(scope="module")
-def lab(image):
+@contextlib.contextmanager
+def pair_of(release):
+    """Make a pair with an earlier release, which is given as a commit."""
     with machines("up", lambda node, disk: None, disks={"mail": 256}, layers=(FOR_UPDATE,)) as lab:
         for node in lab.plan.nodes:
-            lab.install(node, package.ensure(lab.plan.suite, commit=PREVIOUS_RELEASE))
+            lab.install(node, package.ensure(lab.plan.suite, commit=release))
         sh(lab, "alice", TOWN)
         let_in(lab)
         assert set_up_unattended(lab).returncode == 0
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with pair_of(PREVIOUS_RELEASE) as lab:
         yield lab
 
 
@@ -63,6 +72,10 @@ def test_old_backup_is_restored_on_the_pair(lab, archive):
 
 
 def test_old_backup_is_restored_on_a_fresh_machine_as_the_warning_advises(lab, archive):
+    restore_on_fresh_machine(lab, archive)
+
+
+def restore_on_fresh_machine(lab, archive):
     lose_everything(lab)
     extract(lab, "alice", archive)
     assert "does not list all packages" in words(task(lab, "alice", "restore", DIRECTORY, "--yes"))
