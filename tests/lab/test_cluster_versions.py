@@ -72,7 +72,7 @@ def restore(cluster: ServingCluster, version: str, node: str) -> None:
     assert f"Kopano {version}, but {NEWER} is installed" in words(refused)
     for name in cluster.nodes:
         install(cluster, name, version)
-    cluster.run_runbook("restore.all", on=node, **{BACKUP: f"{BACKUP} --yes"})
+    cluster.run_runbook("restore.all", on=node, **{"mailha restore": "mailha restore --yes"})
     cluster.forget_mail()
     await_kopano(cluster, node)
     assert cluster.failures() == []
