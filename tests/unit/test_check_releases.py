@@ -3,10 +3,13 @@
 
 from __future__ import annotations
 
+from xml.etree import ElementTree
+
 from fake_pair import serving_pair
 from test_check import facts, situation
 
 from mailha.check import nodes, releases
+from mailha.cluster.pacemaker import Status
 
 
 def test_takeover_by_a_release_that_is_too_old_is_impossible_and_cannot_be_forced():
@@ -18,6 +21,14 @@ def test_takeover_by_a_release_that_is_too_old_is_impossible_and_cannot_be_force
     assert "bob has Dovecot 2.3.19" in result.err and "--ignore" not in result.err
     pair.alice.facts["last_run"] = {"Dovecot": "2.3.19"}
     assert pair.run("switchover --yes --ignore version-differs").code == 0
+
+
+def test_node_whose_controller_has_restarted_is_not_called_older():
+    report = """<pacemaker-result><nodes><node name="alice" feature_set="3.16.1"/>
+        <node name="bob" feature_set="&lt;3.15.1"/></nodes></pacemaker-result>"""
+    state = situation()
+    state.status.feature_sets = Status(ElementTree.fromstring(report)).feature_sets
+    assert not list(releases.find_problems(state))
 
 
 def test_node_that_could_not_join_again_is_named():

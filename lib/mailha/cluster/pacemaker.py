@@ -143,7 +143,7 @@ class Status:
     watched: the nodes that are not in maintenance.
     occupied: the nodes with resources. A node that is not online may still have resources.
     lost: the nodes that have left and are not fenced.
-    feature_sets: Pacemaker's feature set on each online node; crm_mon shows it since 2.1.5.
+    feature_sets: Pacemaker's feature set on each node for which crm_mon knows it (since 2.1.5).
     fenced: the nodes that were fenced since Pacemaker started, and when.
     places: the nodes on which each resource is active.
     failed: the resources that are down because of a failure, with the reason, which may be empty.
@@ -163,6 +163,7 @@ class Status:
         self.nodes: list[str] = []
         self.watched: list[str] = []
         self.occupied: list[str] = []
+        self.feature_sets: dict[str, str] = {}
         self.lost = [node.get("name", "") for node in root.findall("nodes/node")
                      if _is(node, "unclean")]
         for node in root.findall("nodes/node"):
@@ -178,8 +179,9 @@ class Status:
                 self.watched.append(name)
             if _number(node, "resources_running"):
                 self.occupied.append(name)
-        self.feature_sets = {node.get("name", ""): node.get("feature_set", "").lstrip("<")
-                             for node in root.findall("nodes/node[@feature_set]")}
+            # "<3.15.1" only means that the node's attribute is missing, as after a daemon's crash.
+            if not node.get("feature_set", "<").startswith("<"):
+                self.feature_sets[name] = node.attrib["feature_set"]
         self.failures = list(_failures(root))
         reasons = {failure.resource: failure.reason for failure in self.failures}
         self.places: dict[str, set[str]] = {}
