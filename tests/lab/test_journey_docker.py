@@ -93,6 +93,11 @@ def test_failed_update_script_keeps_the_monitors_paused_until_one_succeeds(lab, 
     assert source_of_outgoing_mail(lab, "bob") == ADDRESS
 
 
+def test_journal_does_not_store_the_arguments_of_a_script(lab):
+    journal = sh(lab, "bob", "journalctl --sync; journalctl -t mailha-task -o verbose")
+    assert "sh has exited with 7" in journal and "docker-compose down" not in journal
+
+
 def test_ipv6_client_cannot_pass_through_dockers_proxy(lab):
     for number, node in enumerate(lab.plan.nodes, 1):
         sh(lab, node, f"ip address add 2001:db8::{number}/64 dev eth0 nodad")

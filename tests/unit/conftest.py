@@ -37,7 +37,7 @@ _numbers = itertools.count()
 @pytest.fixture(autouse=True)
 def without_journal(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep the output of the tasks out of this host's journal."""
-    monkeypatch.setattr("mailha.console.journal.send_to_syslog", lambda *_, **__: None)
+    monkeypatch.setattr("mailha.console.journal._send", lambda *_, **__: None)
 
 
 @pytest.fixture(scope="session")

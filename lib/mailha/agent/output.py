@@ -144,8 +144,7 @@ def write_stdout(document: bytes) -> None:
         raise errors.Failed(f"cannot write to stdout: {error.strerror}") from None
 
 
-def send_to_syslog(tag: str, level: str, text: str, *, facility: int = DAEMON,
-                   timeout: float = 0.0) -> None:
+def send_to_syslog(tag: str, level: str, text: str, *, facility: int = DAEMON) -> None:
     """Send a line to syslog without blocking. The line is lost if the log socket is full.
 
     syslog(3) would block, so a stopped journald could delay a stop or a power-off forever.
@@ -154,7 +153,6 @@ def send_to_syslog(tag: str, level: str, text: str, *, facility: int = DAEMON,
     level: a key of PRIORITIES.
     text: one printable line; invalid UTF-8 is escaped.
     facility: the facility number.
-    timeout: how long to wait nevertheless, in seconds.
     """
     record = (f"<{facility * 8 + PRIORITIES[level]}>{time.strftime('%b %e %H:%M:%S')} "
               f"{tag}[{os.getpid()}]: {text}")
@@ -162,7 +160,6 @@ def send_to_syslog(tag: str, level: str, text: str, *, facility: int = DAEMON,
         channel = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK
                                 | socket.SOCK_CLOEXEC)
         try:
-            channel.settimeout(timeout)
             channel.connect(SOCKET)
             channel.send(record.encode("utf-8", "backslashreplace"))
         finally:

@@ -3,16 +3,18 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import re
 import traceback
 
-from mailha.agent.output import send_to_syslog
 from mailha.common import errors
+from mailha.node.commands import Children
 
 TAG = "mailha-task"
 
-TIMEOUT = 0.2
-"""Seconds to wait for journald, whose queue may be shorter than a plan or a traceback."""
+TIMEOUT = 2.0
+"""Seconds to wait for journald. If it hangs, the lines are lost and the task continues."""
 
 _COLOUR = re.compile(r"\x1b\[[\d;]*m")
 
@@ -22,9 +24,20 @@ _INPUT = re.compile(r"""(?<!\w)['"](?!mailha ).*['"]|\w+://\S+""", re.DOTALL)
 
 def log(text: str, level: str = "INFO") -> None:
     """Log each line of a text. Never raises."""
-    for line in _COLOUR.sub("", text).splitlines():
-        if line.strip():
-            send_to_syslog(TAG, level, errors.printable(line), timeout=TIMEOUT)
+    lines = _COLOUR.sub("", text).splitlines()
+    if lines := [errors.printable(line) for line in lines if line.strip()]:
+        _send(lines, level)
+
+
+def _send(lines: list[str], level: str) -> None:
+    """Let logger(1) send the lines, because journald stores the sender's command line.
+
+    Ours may have a password among the arguments of a backup program or a script.
+    """
+    command = ["logger", f"--tag={TAG}[{os.getpid()}]", f"--priority=daemon.{level.lower()}"]
+    text = "".join(f"{line}\n" for line in lines).encode("utf-8", "backslashreplace")
+    with contextlib.suppress(errors.MailhaError):
+        Children().run([*command, "--size=16KiB"], stdin=text, timeout=TIMEOUT)
 
 
 def without_input(message: str) -> str:

@@ -12,8 +12,8 @@ def create_journal(machine):
     machine.journal = []
 
 
-@replaces("mailha.console.journal.send_to_syslog")
-def log(tag, level, text, timeout):
+@replaces("mailha.console.journal._send")
+def log(lines, level):
     pair = isolation.current_pair()
     pair.require_alive()
-    pair.processes[-1].machine.journal.append(text)
+    pair.processes[-1].machine.journal.extend(lines)
