@@ -119,7 +119,9 @@ def site(image: Path) -> Generator[Site, None, None]:
 
 # -- the standby --------------------------------------------------------------------------------
 
-PROGRAMS = "pgrep -f '[b]luemind-standin/run|[c]yrmaster|[p]ostgres|[p]ostfix|[n]ginx' || :"
+PROGRAMS = ("pgrep -af '[b]luemind-standin/run|[c]yrmaster|[p]ostgres|[p]ostfix|[n]ginx' | "
+            "grep -Ev 'influxdb|memcached' || :")
+"""Lists what only the cluster may start. It does not run the last two, which use no shared data."""
 
 
 def below_the_mount_points(site: Site, node: str) -> str:
