@@ -93,25 +93,38 @@ fi"""
 On the standby, the dbconfig-common scripts would find no database, or a live remote one.
 """
 
-_RELOADED = "'postfix.*' 'postfix@*' 'exim4.*' $dovecot 'cyrus-imapd.*'"
-"""The MTAs and mail servers that replace their worker processes at a reload.
+_RENEW_WORKERS = """\
+apply() {    # VERB UNIT...
+    verb=$1; shift
+    systemctl list-units --plain --no-legend --state=running --type=service "$@" |
+        cut -d ' ' -f 1 | xargs -r -d '\\n' -n 1 systemctl "$verb"
+}
+renew_workers() {
+    apply $postfix 'postfix.*' 'postfix@*'
+    apply reload 'exim4.*' $dovecot 'cyrus-imapd.*'
+}
+case "$*" in *postfix*) postfix=restart;; *) postfix=reload; esac
+case "$*" in *dovecot*) dovecot=dovecot.service;; *) dovecot=; esac"""
+"""Defines renew_workers(), which replaces the worker processes of the MTAs and mail servers.
 
 A worker that has started in the middle of an update may lack a plugin, such as postfix-mysql. It
 would defer mail for as long as clients keep it alive.
+
+Dovecot's reload ends all IMAP sessions, so only its own packages are a reason for one. Postfix's
+packages have just started it. If a reload meets an smtpd that is starting, the master counts that
+process as idle, and serves no other client until its session has ended.
 """
 
 _PREPARE_ACTIVE_NODE = f"""\
+{_RENEW_WORKERS}
 finish() {{
     for unit in $running; do
         systemctl --quiet is-active "$unit" || systemctl start "$unit"
     done
-    systemctl list-units --plain --no-legend --state=running --type=service {_RELOADED} |
-        cut -d ' ' -f 1 | xargs -r -d '\\n' -n 1 systemctl reload
+    renew_workers
     systemctl restart --no-block {flush_request.UNIT}
     touch -d '{READY_TIMEOUT} seconds' {ANNOUNCEMENT}
 }}
-# Dovecot's reload ends all IMAP sessions, so only its own packages are a reason for one.
-case "$*" in *dovecot*) dovecot=dovecot.service;; *) dovecot=; esac
 running=$(systemctl list-units --plain --no-legend --state=active --type=service,socket,timer,path |
     cut -d ' ' -f 1 | grep -Ev '^(user|session|systemd|mailha|corosync|pacemaker|ssh@|run-)')
 touch -d '{MAX_MONITOR_PAUSE} seconds' {ANNOUNCEMENT} || exit"""
