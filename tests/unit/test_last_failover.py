@@ -45,3 +45,13 @@ def test_failover_is_shown_before_the_timer_has_run(pair):  # noqa: F811
     pair.since = pair.machine.clock.wall()
     pair.show(fenced=pair.since - 2)
     assert "after a failure on bob" in pair.status().out
+
+
+def test_later_switchover_does_not_change_the_time_of_the_failover(pair):  # noqa: F811
+    """A reboot of the fenced node erases the stop that shows the switchover."""
+    failover = pair.since = pair.machine.clock.wall()
+    pair.show(fenced=failover - 2)
+    pair.minutes(2)
+    pair.since = pair.machine.clock.wall()
+    pair.show(fenced=failover - 2)
+    assert json.loads(pair.status("--json").out)["last_failover"]["time"] == int(failover)

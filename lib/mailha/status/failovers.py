@@ -26,6 +26,8 @@ def record(machine: Machine, service: MailService, status: Status) -> None:
     if not active or not since or service.is_changing(status) or last and last.time >= since:
         return
     for moment, node in _faults_that_move_mail(service, status):
+        if last and moment <= last.time:
+            continue  # this fault has caused its failover already
         if node != active and -5 <= since - moment <= FAILOVER_WINDOW:
             with contextlib.suppress(errors.Failed):  # the node's own disk may be full
                 documents.write(machine, history.FAILOVER, history.Failover(since, node, active))
