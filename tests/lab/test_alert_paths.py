@@ -99,6 +99,8 @@ def test_standby_queue_is_delivered_after_failover(lab):
 
 
 def test_alert_test_works_without_pacemaker_and_reports_peer(lab):
+    # If Pacemaker 2.1.5 stops during its first probes, they time out, and block the other node.
+    sh(lab, "bob", "crm_resource --wait")
     for node in lab.plan.nodes:
         sh(lab, node, "systemctl stop pacemaker")
     with AlertRelay(lab) as relay:
