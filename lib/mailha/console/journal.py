@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 import traceback
 
@@ -34,10 +33,10 @@ def _send(lines: list[str], level: str) -> None:
 
     Ours may have a password among the arguments of a backup program or a script.
     """
-    command = ["logger", f"--tag={TAG}[{os.getpid()}]", f"--priority=daemon.{level.lower()}"]
+    command = ["logger", f"--tag={TAG}", f"--priority=daemon.{level.lower()}", "--size=16KiB"]
     text = "".join(f"{line}\n" for line in lines).encode("utf-8", "backslashreplace")
     with contextlib.suppress(errors.MailhaError):
-        Children().run([*command, "--size=16KiB"], stdin=text, timeout=TIMEOUT)
+        Children().run(command, stdin=text, timeout=TIMEOUT)
 
 
 def without_input(message: str) -> str:
