@@ -76,6 +76,19 @@ def test_closed_ports_are_found_with_any_firewall(machines, pair, name):
     assert ports.exposed(pair) == {pair.standby: {"143": [], "4190": [OFFICE]}}
 
 
+@pytest.mark.release
+def test_backup_keeps_the_ipv6_clients_of_a_closed_port(machines):
+    office6, address6 = "2001:db8:7::/48", "2001:db8:1::100"
+    machines.alice.sh(f"ip address add 2001:db8:1::11/64 dev {INTERFACE} nodad")
+    machines.alice.sh(nft("meta l4proto icmpv6 accept", "tcp dport { 25, 993 } accept",
+                          f"ip saddr {OFFICE} tcp dport 4190 accept",
+                          f"ip6 saddr {office6} tcp dport 4190 accept"))
+    found = machines.alice.sh(f"""cd {LIBRARY}/..; python3 -c "
+from mailha.steps.private_ports import Machine, find, firewall
+print(find(Machine(), firewall.read(Machine()), {[ADDRESS, address6]}, {PORTS}))" """)
+    assert found == str({"143": [], "4190": [office6, OFFICE]})
+
+
 def test_standby_does_not_open_a_port_that_the_single_server_closes(machines, pair):
     alice, bob = machines.hosts
     alice.sh(FIREWALLS["nftables"])

@@ -173,7 +173,7 @@ def test_ban_is_renewed_and_its_expiry_fails_the_backup(monkeypatch, pause, word
 
     begin = machine.clock.monotonic()
     monkeypatch.setattr(operation.pacemaker, "status", slow_stop)
-    plan = operation.BackupPlan("bob", Description("bob", 0, [], {}), [], ["imapd"], [])
+    plan = operation.BackupPlan(Description("bob", 0, [], {}), [], ["imapd"], [])
     running = operation.Backup(machine, plan, lambda line: None)
     if words:
         with pytest.raises(errors.Failed, match=words):
@@ -206,7 +206,7 @@ def test_backup_fails_if_the_disk_moves_during_the_program(tmp_path, monkeypatch
 
     def run(*command):
         described = Description("bob", 0, [str(tmp_path / "moved")], {"/": ""})
-        plan = operation.BackupPlan("bob", described, [], [], ["lib"])
+        plan = operation.BackupPlan(described, [], [], ["lib"])
         return operation.Backup(machine, plan, lambda line: None).run(command)
 
     assert run("test", "-e") == 1 and not is_guarded

@@ -102,7 +102,7 @@ def back_up(pair, monkeypatch):  # noqa: F811
         pair.machine.clock.sleep(1)
         return call(pair.machine, "backup", *shlex.split(command))
 
-    plan = operation.BackupPlan("alice", Description("alice", 0, ["/etc"], {}), [], [], [])
+    plan = operation.BackupPlan(Description("alice", 0, ["/etc"], {}), [], [], [])
     monkeypatch.setattr("mailha.tasks.backup.command.plan_backup", lambda *_, **__: plan)
     return run
 

@@ -26,12 +26,16 @@ def filtered(site: Contents) -> list[int]:
     return sorted(observation.public_ports(site) - engine.public_ports(site))
 
 
-def find(machine: Machine, addresses: Sequence[str], ports: Sequence[int]) -> dict[str, list[str]]:
+def find(
+    machine: Machine,
+    rules: Sequence[firewall.Rules],
+    addresses: Sequence[str],
+    ports: Sequence[int],
+) -> dict[str, list[str]]:
     """Return the ports that are closed at the addresses, each with the networks that may use it.
 
     Raises errors.Failed if the rules cannot be tested.
     """
-    rules = firewall.read(machine)
     if not rules:
         return {}
     ports = sorted(set(ports) - internal_ports(rules))

@@ -122,10 +122,11 @@ def _add_firewalls(machine: Machine, view: View, site: Contents, result: Descrip
         facts = safety.facts_of(machine, name)
         if not isinstance(facts, str):
             result.firewalls[name] = facts.ports.rules
-    result.firewalls[result.node] = firewall.as_text(firewall.read(machine))
+    rules = firewall.read(machine)
+    result.firewalls[result.node] = firewall.as_text(rules)
     addresses = [ip for ip in (site.address, site.address6) if ip]
     with contextlib.suppress(errors.Failed):  # some rules cannot be tested; the text has them
-        result.closed = private_ports.find(machine, addresses, private_ports.filtered(site))
+        result.closed = private_ports.find(machine, rules, addresses, private_ports.filtered(site))
 
 
 def _add_containers(machine: Machine, view: View, site: Contents, result: Description) -> None:

@@ -75,17 +75,20 @@ Observer = Callable[[int], None]
 class BackupPlan(NamedTuple):
     """What one backup does.
 
-    node: this node.
     described: has the mount points, and the paths for the backup program.
     stopped: the resources to stop.
     watched: the backup is aborted if one of these resources stops.
     """
 
-    node: str
     described: Description
     databases: list[DatabaseDump]
     stopped: list[str]
     watched: list[str]
+
+    @property
+    def node(self) -> str:
+        """The name of this node."""
+        return self.described.node
 
 
 def plan_backup(
@@ -117,7 +120,7 @@ def plan_backup(
     databases = backup.databases(machine, resources.members, site)
     described = Description(situation.here, machine.clock.wall(), paths, points, is_stopped=stop)
     described.dumps = {database.name: "" for database in databases}
-    return BackupPlan(situation.here, described, databases, stopped, watched)
+    return BackupPlan(described, databases, stopped, watched)
 
 
 class Backup:

@@ -23,7 +23,7 @@ from mailha.steps.state import Uncommitted
 @remote("ports.closed_today")
 def _closed_today(machine: Machine, ip: str, ports: Sequence[int]) -> dict[str, list[str]]:
     addresses = routes.addresses_of(machine, routes.interface_for(machine, ip))
-    return private_ports.find(machine, addresses, ports)
+    return private_ports.find(machine, firewall.read(machine), addresses, ports)
 
 
 @remote("ports.open_ports")
