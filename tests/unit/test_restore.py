@@ -90,6 +90,8 @@ def empty_mail(top):
         (lambda top: describe(top, dumps=["mariadb"]), "is damaged", ""),
         (lambda top: Path(f"{top}{description.FILE}").write_text("{"), "is damaged", ""),
         (lambda top: shutil.rmtree(top / "var"), "not a whole backup", ""),
+        (shutil.rmtree, "does not exist", ""),
+        (lambda top: shutil.rmtree(top) or top.touch(), "is not a directory", ""),
         (lambda top: (top / DUMP).chmod(0o666), "other users than root", ""),
         (lambda top: top.chmod(0o775), "other users than root", ""),
     ],

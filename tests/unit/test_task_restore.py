@@ -75,3 +75,15 @@ def test_setup_does_not_pair_an_isolated_site():
     pair = two_machines()
     pair.alice.write(ISOLATED, "")
     assert "mailha restore --pair-is-gone" in pair.run(SETUP).err
+
+
+@pytest.mark.parametrize("command", ["status", "check"])
+def test_isolated_site_is_not_sent_to_setup(command):
+    pair = two_machines()
+    pair.alice.write(ISOLATED, "")
+    output = " ".join(pair.run(command).out.split())
+    assert "mailha restore --pair-is-gone" in output and "mailha setup" not in output
+
+
+def test_undo_does_not_advise_reinstalling_an_untouched_machine():
+    assert "no restore is unfinished" in two_machines().run("restore --undo").err

@@ -129,8 +129,6 @@ def _require_suitable(options: argparse.Namespace, is_pair: bool) -> None:
             "this machine is a node of a cluster",
             remedy="omit --pair-is-gone; if the mail disk is lost, install the machine again",
         )
-    if options.undo and not is_pair:
-        raise errors.Failed("--undo works only on a pair", remedy="install this machine again")
 
 
 def _plan(
@@ -143,6 +141,8 @@ def _plan(
     if options.undo:
         if not begun:
             raise errors.Failed("no restore is unfinished, so nothing was changed")
+        if isinstance(restore, MachineRestore):
+            raise errors.Failed("--undo works only on a pair", remedy="install this machine again")
         restore.record.is_undoing = True
     if begun and restore.record.is_undoing:
         terminal.say("The unfinished restore is undone.")

@@ -52,6 +52,12 @@ class ExtractedBackup:
     def __init__(self, directory: str, ignored: Collection[str] = ()) -> None:
         self.directory, self.ignored = os.path.realpath(directory), ignored
         self.files = Machine(self.directory)
+        if not os.path.isdir(self.directory):
+            problem = "is not a directory" if os.path.exists(self.directory) else "does not exist"
+            raise errors.Failed(
+                f"{directory} {problem}",
+                remedy="extract the backup as root into a new directory, and name that directory",
+            )
         if self.directory == "/" or not os.path.isfile(self.directory + description.CIB):
             raise errors.Failed(
                 f"{directory} is not a whole backup of mailha: it lacks {description.CIB[1:]}",

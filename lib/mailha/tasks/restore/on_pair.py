@@ -47,7 +47,8 @@ class PairRestore(Restore):
         node = backup.node_with_disks(view.situation.status, self._resources.disks)
         if node != view.situation.here:
             raise errors.Failed(
-                f"{node} has the mail disk", remedy="extract the backup and run this command there"
+                f"{node} has the mail disk",
+                remedy="run this command there; a backup must be extracted on that node",
             )
         self._site = backup.read_site_list(machine)
         self._points = backup.mount_points(machine, self._resources.disks, self._site)
@@ -92,7 +93,8 @@ class PairRestore(Restore):
         yield (
             f"These directories return to {saved.title}: {' '.join(restored)}. Mail that was "
             "delivered later stays in the data that are set aside. The queue and /etc are kept. "
-            "Users get no mail while the services are stopped."
+            "Users get no mail while the services are stopped. A finished restore cannot be undone "
+            "with --undo."
         )
         others = {*self._points, *saved.facts.points}.difference(restored)
         if others := set(filter(places.has_data, others)):

@@ -34,7 +34,7 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
     files = _repositories(saved, present.manager)
     if present.manager != "apt":
         rpm.simulate(machine, record.packages, files)
-        yield f"{len(record.packages)} packages are installed, with their dependencies."
+        yield f"{len(record.packages)} packages will be installed, with their dependencies."
         return
     outcome = apt.simulate(machine, record.packages, files)
     if unavailable := [*outcome["unknown"], *outcome["outdated"]]:
@@ -55,7 +55,7 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
         )
     record.removed = outcome["remove"]
     replaced = f" They replace {' '.join(record.removed)}." if record.removed else ""
-    yield f"{len(outcome['install'])} packages are installed.{replaced}"
+    yield f"{len(outcome['install'])} packages will be installed.{replaced}"
 
 
 def _require_same_system(machine: Machine, saved: ExtractedBackup, present: NodeSoftware) -> None:
