@@ -22,8 +22,8 @@ CORE = "systemctl show --property=MainPID --value bm-core"
 def lab(image):
     with bluemind_site.single_server(version="5.1.0", address="127.0.0.1") as lab:
         for node in lab.plan.nodes:
-            # The stand-in's package database lacks mailha, so dpkg would ask about this file.
-            sh(lab, node, "rm /etc/needrestart/conf.d/mailha.conf")
+            # The stand-in's package database lacks mailha, so dpkg would not replace these files.
+            sh(lab, node, "rm -r /etc/needrestart/conf.d/mailha.conf /usr/lib/ocf/lib/mailha")
             lab.install(node, package.ensure(lab.plan.suite, commit=RELEASE_1_1))
         companions = " ".join(COMPANIONS.values())
         sh(lab, "alice", f"systemctl start bluemind.target postfix bm-nginx {companions}")
