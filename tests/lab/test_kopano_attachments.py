@@ -37,7 +37,8 @@ def test_recent_messages_survive_power_loss(tmp_path: Path, flagged: bool) -> No
         subprocess.run(["umount", place], check=True)
     subprocess.run(["mount", "-o", "loop", after, place], check=True)
     try:
-        whole = [number for number in range(20) if attachments.path(number).exists()
+        whole = [number for number in range(20)
+                 if attachments.path(number).with_suffix(".gz").exists()
                  and attachments.fetch(number) == b"%d" % number * 5000]
     finally:
         subprocess.run(["umount", place], check=True)

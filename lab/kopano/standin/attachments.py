@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The directory of attachment files: attachments/<0..9>/<0..19>/<id>.gz (measured).
+"""The directory of attachment files: attachments/<0..9>/<0..19>/<number>[.gz] (measured).
 
 The stand-in keeps every whole message in such a file, so that a lost file is a lost message.
 """
@@ -11,6 +11,9 @@ from pathlib import Path
 
 _FIRST_LEVEL = 10
 _SECOND_LEVEL = 20
+
+_LARGEST_UNCOMPRESSED = 4096
+"""Kopano compresses only a file that is larger (measured)."""
 
 
 class Attachments:
@@ -35,21 +38,30 @@ class Attachments:
         probe.unlink()
 
     def path(self, number: int) -> Path:
-        """Return the file of message ``number``."""
+        """Return file ``number``, without the suffix that it has if it is compressed."""
         first, second = number % _FIRST_LEVEL, number // _FIRST_LEVEL % _SECOND_LEVEL
-        return self._directory / str(first) / str(second) / f"{number}.gz"
+        return self._directory / str(first) / str(second) / str(number)
 
     def store(self, number: int, content: bytes) -> None:
-        """Write message ``number`` without a sync, as Kopano does (measured).
+        """Write file ``number`` without a sync, as Kopano does (measured).
 
         So a power failure within half a minute loses the text of a message whose database row is
-        durable, unless the file system or directory is synchronous.
+        durable, unless the file system or directory is synchronous. An older file of that number
+        stays if it has the other name.
         """
-        self.path(number).write_bytes(gzip.compress(content, compresslevel=6))
+        if len(content) > _LARGEST_UNCOMPRESSED:
+            self.path(number).with_suffix(".gz").write_bytes(gzip.compress(content, 6))
+        else:
+            self.path(number).write_bytes(content)
 
     def fetch(self, number: int) -> bytes:
-        """Return the content of message ``number``; empty if the file never reached the disk."""
+        """Return the content of file ``number``; empty if it never reached the disk.
+
+        If both names exist, Kopano reads the compressed file (measured).
+        """
         try:
-            return gzip.decompress(self.path(number).read_bytes())
+            return gzip.decompress(self.path(number).with_suffix(".gz").read_bytes())
+        except FileNotFoundError:
+            return self.path(number).read_bytes()
         except (EOFError, gzip.BadGzipFile):
             return b""

@@ -99,7 +99,8 @@ class Mailboxes:
                 "INSERT INTO messages (user_id, message_id, size) VALUES (%s, %s, %s)",
                 (rows[0][0], message_id, len(message)))
             number = connection.last_id
-            self._attachments.store(number, message)
+            connection.run("INSERT INTO singleinstances (hierarchyid) VALUES (%s)", (number,))
+            self._attachments.store(connection.last_id, message)
         return number
 
     def items(self, login: str) -> List[Tuple[int, int]]:
@@ -114,8 +115,9 @@ class Mailboxes:
         """Return one message; NoSuchThing if ``login`` has none of that number."""
         with self._connections.transaction() as connection:
             rows = connection.run(
-                "SELECT 1 FROM messages JOIN users ON users.id = user_id"
+                "SELECT instanceid FROM messages JOIN users ON users.id = user_id"
+                " JOIN singleinstances ON hierarchyid = messages.id"
                 " WHERE login = %s AND messages.id = %s", (login, number))
         if not rows:
             raise NoSuchThing(str(number))
-        return self._attachments.fetch(number)
+        return self._attachments.fetch(int(rows[0][0]))

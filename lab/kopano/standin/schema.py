@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The tables in MariaDB.
 
-``settings`` and ``versions`` are Kopano's by name and meaning; the mail itself is kept in two
-invented tables, which a test may read and count:
+``settings``, ``versions`` and ``singleinstances``, which numbers the files, are Kopano's by name and
+meaning. The mail itself is kept in two invented tables, which a test may read and count:
 
     users     id, login, email, password, features (of imap and pop3; a new user has neither)
     messages  id, user_id -> users.id, message_id (the header Message-ID, with its brackets),
@@ -35,6 +35,9 @@ TABLES = (
     " message_id VARCHAR(255) NOT NULL, size BIGINT NOT NULL,"
     " received TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6),"
     " KEY (message_id), FOREIGN KEY (user_id) REFERENCES users (id)) ENGINE=InnoDB",
+    "CREATE TABLE IF NOT EXISTS singleinstances ("
+    "instanceid INT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY,"
+    " hierarchyid INT UNSIGNED NOT NULL UNIQUE) ENGINE=InnoDB",
 )
 
 
