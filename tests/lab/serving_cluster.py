@@ -34,6 +34,9 @@ DEEP_INTERVAL = 8
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
+SET_ASIDE = "/var/lib/kopano/.before-restore-* /var/lib/mysql/lost+found/.before-restore-*"
+"""Where a restore leaves the previous data."""
+
 SECTIONS = ("crm_config", "constraints", "resources", "rsc_defaults", "op_defaults")
 """The CIB sections that a test may change. end() restores them in this order, because a constraint
 must be removed before its resource.

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from serving_cluster import ServingCluster
+from serving_cluster import SET_ASIDE, ServingCluster
 from whole_sites import tar_succeeded, words
 
 pytestmark = pytest.mark.release
@@ -76,7 +76,8 @@ def restore(cluster: ServingCluster, version: str, node: str) -> None:
     cluster.forget_mail()
     await_kopano(cluster, node)
     assert cluster.failures() == []
-    cluster.run("/bin/sh", "-ec", f"rm -r /var/lib/*/.before-restore-* {BACKUP} {FILES}", node=node)
+    cluster.run("mailha", "backup", "--", "true", node=node)
+    cluster.run("/bin/sh", "-ec", f"rm -r {SET_ASIDE} {BACKUP} {FILES}", node=node)
 
 
 def await_kopano(cluster: ServingCluster, node: str) -> None:

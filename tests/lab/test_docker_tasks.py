@@ -154,6 +154,7 @@ def test_restore_neither_drops_queued_mail_nor_sends_old_mail_again(lab, traffic
     with contextlib.closing(ForeignServer(lab)) as relay:
         assert flushed_subjects(lab, node, relay) == ["new"]
     traffic.require_all()
+    save(lab, node, "--stop")
 
 
 def test_restore_on_a_fresh_machine_isolates_the_containers(lab, archive):

@@ -290,5 +290,6 @@ def test_restore_on_the_pair_brings_deleted_messages_back(lab, traffic):
     client.select("INBOX")
     client.store("1:*", "+FLAGS", r"\Deleted")
     assert client.expunge()[0] == "OK" and client.select("INBOX")[1] == [b"0"]
-    succeed(lab, node, "restore", DIRECTORY, "--yes")
+    assert "warning" not in succeed(lab, node, "restore", DIRECTORY, "--yes")
     traffic.require_all()
+    save(lab, node)

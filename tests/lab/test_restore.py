@@ -6,13 +6,16 @@ The tests build on each other.
 
 from __future__ import annotations
 
+import dataclasses
+import re
+
 import pytest
 
 from bare_machines import ADDRESS, booted, let_in, message_arrives, set_up_unattended
 from foreign_server import ADDRESS as OUTSIDE
 from foreign_server import ForeignServer
 from journeys import healthy, succeed
-from mailserver.sites import FOR_OFFICE, OFFICE, PASSWORD
+from mailserver.sites import FOR_OFFICE, INSTALL, OFFICE, PASSWORD
 from mirrored import task
 from restoring import DIRECTORY, documented, erase_mail_disk, extract, install_fresh, save
 from waiting import wait_for
@@ -24,7 +27,13 @@ ANNA, BERT = "anna@office.example", "bert@office.example"
 DUMPS = f"{DIRECTORY}/var/backups/mailha/dumps"
 NEW_ADDRESS = "198.51.100.101"
 
+POP3 = ("dovecot-pop3d", "fetchmail")
+WITH_POP3 = dataclasses.replace(
+    FOR_OFFICE, name="office-pop3", packages=(*FOR_OFFICE.packages, *POP3)
+)
+
 EXTRAS = f"""
+{INSTALL} {" ".join(POP3)}
 postconf -e 'relayhost=[{OUTSIDE}]'; postfix reload
 mariadb -e "GRANT ALL ON webmail.* TO webmail@localhost IDENTIFIED BY 'secret'"
 echo '* * * * * root /usr/sbin/mailha here 2>/dev/null && touch /run/job' >/etc/cron.d/job
@@ -43,7 +52,7 @@ runuser -u postgres -- psql -c "$change" calendar; redis-cli set contact Dora"""
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("rs", FOR_OFFICE, OFFICE + EXTRAS, mebibytes=2048, disks={"spare": 64}) as lab:
+    with site("rs", WITH_POP3, OFFICE + EXTRAS, mebibytes=2048, disks={"spare": 64}) as lab:
         assert set_up_unattended(lab).returncode == 0
         yield lab
 
@@ -54,6 +63,24 @@ def archive(lab):
     message_arrives(lab, "saved", ANNA, ANNA, PASSWORD)
     queue(lab, "alice", "old", "dora@elsewhere.example")
     return save(lab, "alice")
+
+
+@pytest.fixture(scope="module")
+def fetchmail(lab):
+    """Fetches anna's new mail by POP3, and leaves it on the server. Returns the subjects."""
+    known = ""
+
+    def fetch(node, address=ADDRESS):
+        nonlocal known
+        settings = f"poll mail via {address} protocol pop3 uidl user {ANNA} password {PASSWORD}"
+        lab.copy_in(node, "/run/fetchmailrc", f"{settings} keep sslproto ''".encode(), 0o600)
+        lab.copy_in(node, "/run/fetchids", known.encode(), 0o600)
+        command = "fetchmail --silent --fetchmailrc /run/fetchmailrc --idfile /run/fetchids"
+        mail = sh(lab, node, f"{command} --mda cat || [ $? = 1 ]")  # 1 means no new mail
+        known = sh(lab, node, "cat /run/fetchids") + "\n"
+        return re.findall(r"(?m)^Subject: (.*)", mail)
+
+    return fetch
 
 
 @pytest.fixture
@@ -80,7 +107,8 @@ def has_contacts(lab, node, name):
     return sh(lab, node, CONTACTS).split() == [name, name, name, "1"]
 
 
-def test_dump_that_cannot_be_loaded_brings_the_previous_data_back(lab, archive):
+def test_dump_that_cannot_be_loaded_brings_the_previous_data_back(lab, archive, fetchmail):
+    assert fetchmail("alice") == ["saved"]
     sh(lab, "alice", f"postsuper -d ALL; doveadm expunge -u {ANNA} mailbox '*' all; {RENAME}")
     message_arrives(lab, "today", ANNA, ANNA, PASSWORD)
     extract(lab, "alice", archive)
@@ -90,6 +118,7 @@ def test_dump_that_cannot_be_loaded_brings_the_previous_data_back(lab, archive):
     output = words(task(lab, "alice", "restore", DIRECTORY, "--yes"))
     assert "FABLE" in output and "The pair has its previous data" in output
     assert subjects(lab, ANNA) == ["today"] and has_contacts(lab, healthy(lab), "Dora")
+    assert fetchmail("alice") == ["today"]
 
 
 def test_undo_brings_the_previous_data_back_after_a_killed_restore(lab, archive):
@@ -129,9 +158,15 @@ def test_other_node_finishes_and_keeps_the_present_queue(lab, relay):
     assert healthy(lab) == "bob"
 
 
+def test_pop3_client_gets_the_first_message_after_the_restore(lab, fetchmail):
+    message_arrives(lab, "next", ANNA, ANNA, PASSWORD)
+    assert fetchmail("bob") == ["saved", "next"]  # anna had deleted the first one
+
+
 def test_commands_of_the_manual_bring_newer_mail_back(lab):
     sh(lab, "bob", documented("mailbox-guid").replace("example.org", "office.example"))
-    assert subjects(lab, ANNA) == ["saved", "today"]
+    assert subjects(lab, ANNA) == ["next", "saved", "today"]
+    save(lab, "bob")
 
 
 def test_fresh_machine_stays_isolated_next_to_the_pair(lab, archive, relay):
@@ -177,7 +212,7 @@ def test_pair_that_ignores_ping_keeps_its_address(lab):
     assert not sh(lab, "alice", f"ip address show to {ADDRESS}")
 
 
-def test_opened_server_sends_the_queue_and_runs_the_jobs(lab, relay):
+def test_opened_server_sends_the_queue_and_runs_the_jobs(lab, relay, fetchmail):
     lab.pull_plug("bob")
     output = succeed(lab, "alice", "restore", "--pair-is-gone", "--address", NEW_ADDRESS, "--yes")
     assert f"no longer has {ADDRESS}" in output
@@ -185,6 +220,7 @@ def test_opened_server_sends_the_queue_and_runs_the_jobs(lab, relay):
     assert lab.plan.address("bob") not in sh(lab, "alice", "cat /etc/postfix/mailha-nodes.cidr")
     wait_for("the queued message", lambda: relay.subjects() == ["old"])
     message_arrives(lab, "again", ANNA, ANNA, PASSWORD, NEW_ADDRESS)
+    assert fetchmail("alice", NEW_ADDRESS) == ["again"]
     with pytest.raises(TimeoutError):
         lab.connect(NEW_ADDRESS, 389, 3)
     assert "dport 389" in sh(lab, "alice", "cat /var/lib/mailha/restore/firewall-alice")
@@ -200,3 +236,4 @@ def test_setup_pairs_the_server_again(lab):
     succeed(lab, "alice", "switchover", "--yes")
     assert subjects(lab, ANNA, NEW_ADDRESS) == ["again", "saved"]
     assert has_contacts(lab, "bob", "Carla")
+    save(lab, "bob")

@@ -69,6 +69,7 @@ def test_old_backup_is_restored_on_the_pair(lab, archive):
     extract(lab, node, archive)
     succeed(lab, node, "restore", DIRECTORY, "--yes")
     assert "saved" in subjects(lab, ANNA)
+    save(lab, node)
 
 
 def test_old_backup_is_restored_on_a_fresh_machine_as_the_warning_advises(lab, archive):

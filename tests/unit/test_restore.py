@@ -7,6 +7,7 @@ import itertools
 import json
 import os
 import shutil
+import time
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,7 @@ from mailha.services import release
 from mailha.site.backup import DIRECTORY
 from mailha.steps import runner
 from mailha.tasks import description
-from mailha.tasks.restore import places, queues
+from mailha.tasks.restore import counters, databases, places, queues
 from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
 
@@ -215,8 +216,8 @@ def test_private_data_stay_private_when_they_are_set_aside(saved, tmp_path):
 def test_database_outside_the_restored_data_is_not_emptied(saved, tmp_path, monkeypatch):
     exchange = Exchange(saved, tmp_path / "disk")
     exchange.record.dumps = ["mariadb"]
-    kind = places.kind_of("mariadb")._replace(locate=f"echo {tmp_path}", load="false")
-    monkeypatch.setattr(places, "kind_of", lambda name: kind)
+    kind = databases.kind_of("mariadb")._replace(locate=f"echo {tmp_path}", load="false")
+    monkeypatch.setattr(databases, "kind_of", lambda name: kind)
     with pytest.raises(errors.Failed, match="has not come from the backup"):
         exchange.finishes()
 
@@ -227,3 +228,61 @@ def test_old_queued_message_does_not_expire_at_once(tmp_path):
     queues.copy(Machine(), f"{tmp_path}/old/deferred", f"{tmp_path}/new/deferred")
     assert tree(tmp_path / "new") == {"maildrop/A1": "mail", "maildrop/B": "local"}
     assert (tmp_path / "new/maildrop/A1").stat().st_mtime > 1
+
+
+UIDLIST = "3 V7 N2 Gab\n1 :first\n"
+
+
+def restore_uidlists(saved, tmp_path, in_backup, present=()):
+    fill(saved / "mail", {f"{name}/dovecot-uidlist": text for name, text in in_backup.items()})
+    exchange = Exchange(saved, tmp_path / "disk")
+    fill(exchange.mail, {f"{name}/dovecot-uidlist": text for name, text in dict(present).items()})
+    assert exchange.finishes()
+    return {name: (exchange.mail / name / "dovecot-uidlist").read_text() for name in in_backup}
+
+
+def test_present_data_that_are_behind_do_not_tell_the_last_uid(saved, tmp_path):
+    describe(saved, time=time.time() + 3600)
+    present = {
+        "same": UIDLIST,
+        "ahead": f"{UIDLIST}8 :later\n",
+        "behind": "3 V7 N1\n",
+        "made again": "3 V9 N5\n",
+        "damaged": "\0\0",
+    }
+    restored = restore_uidlists(saved, tmp_path, dict.fromkeys(present, UIDLIST), present)
+    assert restored.pop("same") == UIDLIST and restored.pop("ahead") == UIDLIST.replace("N2", "N9")
+    assert set(restored.values()) == {UIDLIST.replace("N2", "N1000002")}
+
+
+def test_gap_after_a_very_old_backup_leaves_uids_for_new_mail(saved, tmp_path):
+    assert f" N{2**30 + 1} " in restore_uidlists(saved, tmp_path, {"anna": UIDLIST})["anna"]
+
+
+@pytest.mark.parametrize("name", ["dovecot-uidlist", "dovecot.index.log", "cyrus.index"])
+def test_odd_file_of_a_user_is_named_and_does_not_stop_the_restore(saved, tmp_path, name):
+    foreign = tmp_path / "foreign"
+    foreign.write_text(UIDLIST)
+    fill(saved / "mail", {f"\x1b/{name}": "3 V1 N99999999999\n" * 20, f"empty/{name}": ""})
+    (saved / "mail/anna" / name).symlink_to(foreign)
+    os.mkfifo(saved / "mail/bert" / name)
+    exchange = Exchange(saved, tmp_path / "disk")
+    [warning] = counters.plan(exchange, exchange.saved)
+    assert r"/mail/\x1b, /mail/anna, /mail/bert and /mail/empty is damaged" in warning
+    assert exchange.finishes() and foreign.read_text() == UIDLIST
+
+
+@pytest.mark.parametrize(
+    "agent, problem",
+    [
+        ("dovecot", "finds no folder of Dovecot or Cyrus"),
+        ("bluemind", "cannot raise the counters in BlueMind's database"),
+        ("kopano", "Kopano's database is not in the backup"),
+    ],
+)
+def test_plan_warns_of_counters_that_stay_behind(saved, tmp_path, agent, problem):
+    fill(saved, {description.CIB[1:]: CIB.replace("dovecot", agent)})
+    describe(saved, dumps={})
+    exchange = Exchange(saved, tmp_path / "disk")
+    [warning] = counters.plan(exchange, exchange.saved)
+    assert problem in warning and "'Message numbers' in" in warning

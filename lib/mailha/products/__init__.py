@@ -3,5 +3,6 @@
 
 product   what the mailha commands need to know about a product
 catalog   the list of all products
+counters  the counters of a mail store, which a restore must not turn back
 programs  the table of programs that need only configuration changes
 """

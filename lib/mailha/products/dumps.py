@@ -47,6 +47,30 @@ PATH=$PATH:/usr/libexec group=${instance:+--defaults-group-suffix=.$instance}
 server="$(command -v mariadbd || echo mysqld) $group"
 """
 
+_SERVE_MARIADB = """\
+serve() {    # [OPTION]...; runs the SQL on stdin in a server that no client can reach
+    $server --datadir="$PWD" --skip-networking --socket="$new/socket" --pid-file="$new/pid" \\
+        --log-error="$new/log.err" --skip-log-bin --event-scheduler=OFF --max-allowed-packet=1G \\
+        --innodb-flush-log-at-trx-commit=0 --loose-mysqlx=OFF --loose-skip-slave-start "$@" &
+    trap 'kill $! 2>/dev/null; wait' EXIT
+    client="$(command -v mariadb || echo mysql) --no-defaults --user=root --socket=.new/socket"
+    until $client --execute='DO 1' </dev/null 2>/dev/null; do
+        kill -0 $! 2>/dev/null || { grep -m 1 ERROR "$new/log.err" >&2; exit 1; }
+        sleep 0.2
+    done
+    $client --max-allowed-packet=1G --skip-column-names
+    trap - EXIT; kill $!; wait $!; rm -r "$new"
+}
+"""
+
+QUERY_STOPPED_MARIADB = _MARIADB + _SERVE_MARIADB + _EMPTY + "serve --skip-grant-tables\n"
+"""Runs the SQL on stdin, and prints the rows. It is called as Dump.load is."""
+
+QUERY_RUNNING_MARIADB = """\
+"$(command -v mariadb || echo mysql)" ${instance:+--defaults-group-suffix=.$instance} -N
+"""
+"""The same for a database that is running. It is called as Dump.script is."""
+
 DUMPS = (
     Dump(
         "mariadb",
@@ -65,6 +89,7 @@ setting datadir | grep . || echo /var/lib/mysql
 for name in log.group.home.dir data.home.dir undo.directory; do setting innodb.$name; done
 """,
         load=_MARIADB
+        + _SERVE_MARIADB
         + _EMPTY
         + """\
 for directory; do empty "$directory" ! -name '*.flag' ! -name '*_upgrade_info'; done
@@ -74,17 +99,8 @@ if $server --version | grep -q MariaDB; then
 else
     $server --initialize-insecure --datadir="$new" --skip-log-bin; rm -f "$new"/*.pem; mv "$new"/* .
 fi </dev/null
-$server --datadir="$PWD" --skip-networking --socket="$new/socket" --pid-file="$new/pid" \\
-    --log-error="$new/log.err" --skip-log-bin --event-scheduler=OFF --max-allowed-packet=1G \\
-    --innodb-flush-log-at-trx-commit=0 --loose-mysqlx=OFF &
-trap 'kill $! 2>/dev/null; wait' EXIT
-client="$(command -v mariadb || echo mysql) --no-defaults --user=root --socket=.new/socket"
-until $client --execute='DO 1' </dev/null 2>/dev/null; do
-    kill -0 $! 2>/dev/null || { grep -m 1 ERROR "$new/log.err" >&2; exit 1; }
-    sleep 0.2
-done
-$client --max-allowed-packet=1G
-trap - EXIT; kill $!; wait $!; rm -r "$new"
+# A server that does not ignore lost+found dumps it as an empty database, with an invalid name.
+sed -E '/^(CREATE DATABASE .*|USE )`#mysql50#lost\\+found`/d' | serve
 """,
         ending="-- Dump completed",
     ),

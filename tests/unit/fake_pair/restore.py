@@ -45,11 +45,19 @@ def backup(directory, ignored=()):
 @replaces(f"{RESTORE}.on_pair.PairRestore.hold_disks")
 @replaces(f"{RESTORE}.address.choose")
 @replaces(f"{RESTORE}.places._copy")
+@replaces(f"{RESTORE}.counters.plan")
+@replaces(f"{RESTORE}.counters._kopano_database")
+@replaces(f"{RESTORE}.counters._raise_folders")
 def nothing(*arguments):
     return ""
 
 
-@replaces(f"{RESTORE}.places.own_directory")
+@replaces(f"{RESTORE}.directories.existing")
+def existing(disk, name):
+    return [name] if here().files.exists(f"{disk}/{name}") else []
+
+
+@replaces(f"{RESTORE}.directories.own")
 def own_directory(disk, name):
     directory = here().path(f"{disk}/{name}")
     directory.mkdir(parents=True, exist_ok=True)
@@ -77,7 +85,7 @@ def move_in(restore, saved):
     here().write(DATA, "half")
 
 
-@replaces(f"{RESTORE}.places._load")
+@replaces(f"{RESTORE}.databases.load")
 def load(restore, saved, name):
     here().write(DATA, "restored")
 

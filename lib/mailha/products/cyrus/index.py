@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Detect and repair a cyrus.index that a power cut has damaged.
+"""Detect and repair a cyrus.index that a power cut has damaged, and raise its counters.
 
 A delivery appends a record and increments the count in the header. After a power cut, the disk may
 contain the new header but not the new file length. Cyrus then permanently refuses to open the
@@ -19,6 +19,7 @@ import zlib
 from typing import NamedTuple
 
 from mailha.common import errors
+from mailha.products.counters import CounterFile, FolderCounters, opened
 
 NAME = "cyrus.index"
 
@@ -31,6 +32,8 @@ _HEADER_START = struct.Struct(">8x4I")
 
 _COUNT_OFFSET = 20
 """The offset of the record count in the header."""
+
+_LAST_UID_OFFSET, _VALIDITY_OFFSET = 28, 44
 
 _RECORD = struct.Struct(">I28xI")
 """The UID of a message and its flags."""
@@ -155,8 +158,7 @@ class LockedIndex:
         counts = self._require_valid()
         header = bytearray(os.pread(self._descriptor, HEADER_SIZES[counts.version], 0))
         struct.pack_into(">I", header, _COUNT_OFFSET, counts.present)
-        struct.pack_into(">I", header, len(header) - 4, zlib.crc32(header[:-4]))
-        os.pwrite(self._descriptor, header, 0)
+        _write_header(self._descriptor, header)
         os.ftruncate(self._descriptor, counts.start + counts.present * counts.size)
         os.fsync(self._descriptor)
 
@@ -171,3 +173,44 @@ class LockedIndex:
             raise IndexUnknown(f"the header of its {NAME} is damaged",
                                remedy="restore this mailbox from a backup, or run reconstruct")
         return counts
+
+
+def _modseq_offset(version: int) -> int:
+    """Return the offset of the highest modseq, which version 19 has moved."""
+    return 72 if version >= 19 else 68
+
+
+def _valid_header(descriptor: int) -> tuple[int, bytearray]:
+    """Return the version and the header of an index. Raises OSError and ValueError."""
+    counts = count(descriptor)
+    if counts is None or counts.version not in HEADER_SIZES \
+            or not _has_valid_header(descriptor, counts):
+        raise ValueError("unknown format")
+    return counts.version, bytearray(os.pread(descriptor, HEADER_SIZES[counts.version], 0))
+
+
+def _read_counters(path: str) -> FolderCounters:
+    with opened(path) as file:
+        version, header = _valid_header(file.fileno())
+    [validity] = struct.unpack_from(">I", header, _VALIDITY_OFFSET)
+    [last_uid] = struct.unpack_from(">I", header, _LAST_UID_OFFSET)
+    [modseq] = struct.unpack_from(">Q", header, _modseq_offset(version))
+    return FolderCounters(validity, last_uid + 1, modseq)
+
+
+def _write_counters(path: str, counters: FolderCounters) -> None:
+    with opened(path, os.O_RDWR) as file:
+        version, header = _valid_header(file.fileno())
+        struct.pack_into(">I", header, _LAST_UID_OFFSET, counters.next_uid - 1)
+        struct.pack_into(">Q", header, _modseq_offset(version), counters.modseq)
+        _write_header(file.fileno(), header)
+
+
+def _write_header(descriptor: int, header: bytearray) -> None:
+    """Write a changed header, with its new checksum."""
+    struct.pack_into(">I", header, len(header) - 4, zlib.crc32(header[:-4]))
+    os.pwrite(descriptor, header, 0)
+
+
+COUNTER_FILE = CounterFile(NAME, _read_counters, _write_counters)
+"""Cyrus has no command that raises the last UID of a mailbox."""

@@ -22,7 +22,7 @@ from mailha.products.mariadb.database import DatabaseAddress
 _SECRETS = ("password", "secret", "_pass", "accesskey", "bindpw", "_passwd")
 _SOCKETS = {"statsd": ("statsd_listen", f"unix:{options.RUN_DIRECTORY}/statsd.sock")}
 _INDEX_PATH = f"{DATA_DIRECTORY}/search/"
-_ATTACHMENT_PATH = f"{DATA_DIRECTORY}/attachments"
+ATTACHMENT_PATH = f"{DATA_DIRECTORY}/attachments"
 _SERVER_URL = r"(https?)://(\[[0-9A-Fa-f:.]+\]|[^:/\[]+)(?::([0-9]{1,5}))?(?:/|$)"
 _DEFAULT_DATABASE = ("kopano-server would log in as root to the default database on this node, and "
                      "create it if it does not exist")
@@ -238,7 +238,7 @@ class ServiceConfiguration:
             built_in = "files" if options.runs_without_file(self.version) else "database"
             # With "auto" the database decides; its default is "files_v2" (ECServer.cpp).
             if self.value("attachment_storage", built_in).startswith(("files", "auto")):
-                return (self.value("attachment_path", _ATTACHMENT_PATH),)
+                return (self.value("attachment_path", ATTACHMENT_PATH),)
         if self.service == "search":
             return (self.value("index_path", _INDEX_PATH),)
         return ()

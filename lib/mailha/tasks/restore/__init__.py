@@ -3,7 +3,10 @@
 
 extracted       the backup, and the checks that it is whole
 record          the plan of a restore, and how far it has come
-places          exchange the contents of the data directories; load the dumps
+directories     the restore's own directories on each disk
+places          exchange the contents of the data directories
+databases       load the dumps
+counters        raise the UIDs and file numbers of the restored mail
 queues          hold, copy and release queued messages
 on_pair         the checks and steps for a running pair
 on_machine      the same for a fresh machine, with software, isolation and address

@@ -20,7 +20,7 @@ from mailha.site.places import matches
 from mailha.steps import corosync, runner
 from mailha.steps.step import Step
 from mailha.tasks import arguments, task, unit
-from mailha.tasks.restore import address, on_machine, places
+from mailha.tasks.restore import address, counters, on_machine, places
 from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.on_machine import MachineRestore
 from mailha.tasks.restore.on_pair import PairRestore
@@ -144,6 +144,8 @@ def _plan(
         if isinstance(restore, MachineRestore):
             raise errors.Failed("--undo works only on a pair", remedy="install this machine again")
         restore.record.is_undoing = True
+        if restore.may_have_served():
+            terminal.say(counters.undo_warning())
     if begun and restore.record.is_undoing:
         terminal.say("The unfinished restore is undone.")
         return
@@ -164,7 +166,7 @@ def _plan(
     else:
         date, ignored = time.strftime("%F-%H%M%S"), sorted(set(saved.ignored))
         restore.record = RestoreRecord(saved.directory, saved.identity, ignored, date, dumps)
-        notes = list(restore.plan(saved))
+        notes = [*restore.plan(saved), *counters.plan(restore, saved)]
     if not saved.is_described:
         notes.append(
             "warning: the backup has no description, as with mailha 1.0 and 1.1, so its owners and "

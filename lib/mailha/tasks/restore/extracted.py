@@ -33,7 +33,9 @@ AGAIN = "extract the whole backup again as root, into a new directory"
 
 WORK, BEFORE, UNDONE = ".mailha-restore", ".before-restore-", ".undone-restore-"
 
-OF_DISK = (WORK, BEFORE, UNDONE, MARK, MARKER, MOVED, generation.NAME, "lost+found")
+LOST_AND_FOUND = "lost+found"
+
+OF_DISK = (WORK, BEFORE, UNDONE, MARK, MARKER, MOVED, generation.NAME, LOST_AND_FOUND)
 """The beginnings of the names that belong to a disk. They are neither restored nor set aside."""
 
 VERSION = "version"

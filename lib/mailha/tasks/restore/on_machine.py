@@ -40,6 +40,8 @@ LISTEN_TIMEOUT = 120.0
 class MachineRestore(Restore):
     """A restore on a machine without a cluster."""
 
+    replaces_live_data = False
+
     def unfinished(self) -> RestoreRecord | None:
         """Return the record of a restore that has begun."""
         return record.read(self.machine.root + DIRECTORY)
@@ -106,7 +108,8 @@ class MachineRestore(Restore):
             spared += [f"{path}/{name}" for name in own]
         for path in filter(saved.has, sorted({*filter(places.has_data, points), *shared})):
             target = DEFAULT_QUEUE if path in shared else path
-            place = places.new_place(self.machine, target, os.path.realpath(target), spared)
+            source, copy = os.path.realpath(target), saved.directory + path
+            place = places.new_place(self.machine, target, source, spared, copy)
             place.saved = path
             self.record.places.append(place)
 

@@ -24,7 +24,7 @@ from mailha.steps import runner, transitions, units, users
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
 from mailha.tasks import roles
-from mailha.tasks.restore import places, queues, record
+from mailha.tasks.restore import counters, directories, places, queues, record
 from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
 from mailha.tasks.restore.record import Restore, RestoreRecord
 
@@ -56,14 +56,15 @@ class PairRestore(Restore):
 
     def unfinished(self) -> RestoreRecord | None:
         """Return the record of a restore that has begun."""
-        if not self.machine.files.exists(f"{self._disks[0]}/{WORK}"):
-            return None
-        with places.own_directory(self._disks[0], WORK) as work:
-            return record.read(work)
+        for name in directories.existing(self._disks[0], WORK):
+            with directories.own(self._disks[0], name) as work:
+                if begun := record.read(work):
+                    return begun
+        return None
 
     def save(self) -> None:
         """Write the record to the mail disk."""
-        with places.own_directory(self._disks[0], WORK) as work:
+        with places.work_directory(self.record, self._disks[0]) as work:
             record.write(work, self.record)
 
     def hold_disks(self) -> None:
@@ -87,8 +88,9 @@ class PairRestore(Restore):
         spared += [*self.record.queues, *queues.shared(self._cib)]
         for path in restored:
             if not is_within(path, [*self.record.queues, *queues.shared(self._cib)]):
-                source = self._points[path] or path
-                self.record.places.append(places.new_place(self.machine, path, source, spared))
+                source, copy = self._points[path] or path, saved.directory + path
+                place = places.new_place(self.machine, path, source, spared, copy)
+                self.record.places.append(place)
         places.require_room(self.machine, self.record, "enlarge the disk with 'mailha grow'")
         yield (
             f"These directories return to {saved.title}: {' '.join(restored)}. Mail that was "
@@ -150,11 +152,15 @@ class PairRestore(Restore):
             self._hold_queue()
 
         steps = [places.copy_step(self, saved)]
-        if _COMPLETE not in self.record.done:
-            steps.append(self._stop_step())
-        steps += places.exchange_steps(self, saved)
+        if not self.may_have_served():
+            steps += [*counters.steps_before_stop(self, saved), self._stop_step()]
+            steps += places.exchange_steps(self, saved)
         title = "hold the queued mail, because the backup may lack its recipients"
         return [*steps, self.step(_COMPLETE, title, complete), *self._last_steps()]
+
+    def may_have_served(self) -> bool:
+        """Return True if the services may have started on the restored data."""
+        return _COMPLETE in self.record.done
 
     def undo_steps(self) -> list[Step]:
         """Return the steps that bring the previous data back."""
@@ -174,7 +180,7 @@ class PairRestore(Restore):
         if self.record.is_undoing:
             return str(error)
         try:
-            if _COMPLETE in self.record.done:  # the services may have changed the data already
+            if self.may_have_served():
                 self._cluster.delete("rsc_location", backup.RESTORE_BAN)
                 return f"{error}. The pair has the restored data; 'mailha restore' finishes"
             self._require_disks()

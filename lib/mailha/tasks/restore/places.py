@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Exchange the contents of the data directories, and load the dumps.
+"""Exchange the contents of the data directories.
 
 The backup is first copied to WORK on the same file system, which only root can enter. After that,
 files are only renamed. So the services stop only briefly, a full disk changes nothing, and the same
@@ -8,24 +8,22 @@ renames lead back. Users own many of these directories, so no link in them is fo
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import glob
 import os
-import stat
-from typing import Collection, Iterator, Sequence
+from typing import Collection, ContextManager, Sequence
 
 from mailha.common import errors
 from mailha.node import mounts, space
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
-from mailha.pair.node import CommandFailed, Node, local, shell
-from mailha.products.dumps import kind_of
+from mailha.pair.node import Node, local
 from mailha.services.data import MIN_FREE
 from mailha.site.places import is_within
 from mailha.steps.step import Step
 from mailha.sync import generation, safe_paths, selection
-from mailha.tasks.restore import queues
+from mailha.tasks.restore import counters, databases, directories, queues
+from mailha.tasks.restore.directories import opened
 from mailha.tasks.restore.extracted import BEFORE, OF_DISK, UNDONE, WORK, ExtractedBackup, own_files
 from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
 
@@ -34,15 +32,20 @@ SET_ASIDE = "set-aside"
 
 _NAMES_PER_COMMAND = 200
 
-_WITH_INPUT = 'file=$1; shift; exec "$@" <"$file"'
 
+def new_place(
+    machine: Machine, path: str, source: str, spared: Collection[str], copy: str = ""
+) -> DataPlace:
+    """Return the place for a directory.
 
-def new_place(machine: Machine, path: str, source: str, spared: Collection[str]) -> DataPlace:
-    """Return the place for a directory. spared: paths anywhere. Mounts are always spared."""
-    table = mounts.mounts(machine)
+    spared: paths anywhere. Mounts are always spared.
+    copy: the directory's copy in the extracted backup.
+    """
+    disk = mounts.mounts(machine).find(source).mount_point
     staying = {*spared, *own_files(machine, [path], generation.NAME)}
     below = sorted(name for name in staying if name.startswith(f"{path}/"))
-    return DataPlace(path, path, table.find(source).mount_point, source, below)
+    is_database = any(map(directories.is_database, (source, copy or source)))
+    return DataPlace(path, path, disk, source, below, is_database and source == disk)
 
 
 def has_data(point: str) -> bool:
@@ -69,33 +72,13 @@ def require_room(machine: Machine, record: RestoreRecord, remedy: str) -> None:
 def asides(record: RestoreRecord, prefix: str = BEFORE) -> str:
     """Return the directories to which the data move, in words."""
     disks = sorted({place.disk for place in record.places})
-    return errors.join_names([os.path.join(disk, prefix + record.date) for disk in disks])
+    paths = [os.path.join(disk, directories.aside(record, disk, prefix)) for disk in disks]
+    return errors.join_names(paths)
 
 
-@contextlib.contextmanager
-def _opened(top: str, path: str = "") -> Iterator[str]:
-    """Yield a name for the directory at top + path that no user can redirect. Raises OSError."""
-    with safe_paths.parent(top, f"{path}/.") as (directory, _):
-        yield f"/proc/{os.getpid()}/fd/{directory}"
-
-
-@contextlib.contextmanager
-def own_directory(disk: str, name: str, mode: int = 0o700) -> Iterator[str]:
-    """Create a directory of root on a disk, and yield it as _opened() does."""
-    path = os.path.join(disk, name)
-    with contextlib.suppress(FileExistsError):
-        os.mkdir(path, mode)
-    status = os.lstat(path)
-    if status.st_uid != os.geteuid() or not stat.S_ISDIR(status.st_mode):
-        raise errors.Failed(f"{path} is not a directory of root", remedy="rename it")
-    with _opened(disk, f"/{name}") as directory:
-        if not os.path.samestat(status, os.stat(directory)):
-            raise errors.Failed(f"a user has just replaced {path}", remedy="rename it")
-        yield directory
-
-
-def _inside(place: DataPlace) -> str:
-    return place.source.removeprefix(place.disk.rstrip("/"))
+def work_directory(record: RestoreRecord, disk: str) -> ContextManager[str]:
+    """Create WORK on a disk, and open it."""
+    return directories.own(disk, directories.own_name(record, disk, WORK))
 
 
 def _relative(place: DataPlace) -> list[str]:
@@ -105,13 +88,13 @@ def _relative(place: DataPlace) -> list[str]:
 def _mirror(model: str, top: str, path: str) -> None:
     """Create top + path, with the owners and modes that protect the same path below `model`."""
     for part in sorted({path, *selection.ancestors([path])} - {""}) if path else ():
-        with safe_paths.parent(top, part) as (directory, name), _opened(model, part) as old:
+        with safe_paths.parent(top, part) as (directory, name), opened(model, part) as old:
             safe_paths.clone(f"{old}/.", directory, name)
 
 
 def _move_contents(node: Node, old: str, new: str, spared: Sequence[str], path: str = "") -> None:
     """Move what old + path has to new + path, and replace nothing. spared: relative to `old`."""
-    with _opened(old, path) as source, _opened(new, path) as target:
+    with opened(old, path) as source, opened(new, path) as target:
         moving = []
         for entry in sorted(os.scandir(source), key=lambda entry: entry.name):
             below = f"{path}/{entry.name}"
@@ -132,20 +115,22 @@ def move_out(node: Node, record: RestoreRecord, prefix: str) -> None:
     """Move the contents of each place to the directory with this prefix."""
     for place in record.places:
         # The mail user must get in, to import a mailbox. The directories below keep their modes.
-        with own_directory(place.disk, prefix + record.date, 0o755) as aside:
-            _mirror(place.disk, aside, _inside(place))
-            with _opened(place.disk, _inside(place)) as old, _opened(aside, _inside(place)) as new:
+        name = directories.aside(record, place.disk, prefix)
+        with directories.own(place.disk, name, 0o755) as aside:
+            _mirror(place.disk, aside, place.inside)
+            with opened(place.disk, place.inside) as old, opened(aside, place.inside) as new:
                 _move_contents(node, old, new, _relative(place))
 
 
 def move_back(node: Node, record: RestoreRecord) -> None:
     """Undo move_out() with BEFORE, which may have been interrupted."""
     for place in record.places:
-        if os.path.isdir(os.path.join(place.disk, BEFORE + record.date) + _inside(place)):
+        name = directories.aside(record, place.disk)
+        if os.path.isdir(os.path.join(place.disk, name) + place.inside):
             with (
-                own_directory(place.disk, BEFORE + record.date) as aside,
-                _opened(aside, _inside(place)) as old,
-                _opened(place.disk, _inside(place)) as new,
+                directories.own(place.disk, name) as aside,
+                opened(aside, place.inside) as old,
+                opened(place.disk, place.inside) as new,
             ):
                 _move_contents(node, old, new, _relative(place))
 
@@ -160,7 +145,7 @@ def _copy(restore: Restore, saved: ExtractedBackup) -> None:
             if is_within(queue, [place.saved]):
                 patterns.append(f"{glob.escape(queue.removeprefix(place.saved))}/*")
         command = ["rsync", "-aHAXS", "--numeric-ids", "--delete", "--from0", "--exclude-from=-"]
-        with own_directory(place.disk, WORK) as work:
+        with work_directory(restore.record, place.disk) as work:
             command += ["--", f"{saved.directory}{place.saved}/", f"{work}/{number}"]
             reply = restore.node.attempt(command, stdin="\0".join(patterns), timeout=COPY_TIMEOUT)
         if reply.code:
@@ -170,7 +155,10 @@ def _copy(restore: Restore, saved: ExtractedBackup) -> None:
 
 def _move_in(restore: Restore, saved: ExtractedBackup) -> None:
     for number, place in enumerate(restore.record.places):
-        with own_directory(place.disk, WORK) as work, _opened(place.disk, _inside(place)) as new:
+        with (
+            work_directory(restore.record, place.disk) as work,
+            opened(place.disk, place.inside) as new,
+        ):
             _move_contents(restore.node, f"{work}/{number}", new, _relative(place))
             if is_within(place.saved, saved.facts.paths):
                 with safe_paths.parent(new, "/.") as (directory, name):
@@ -179,37 +167,6 @@ def _move_in(restore: Restore, saved: ExtractedBackup) -> None:
                 uid, gid, mode = saved.facts.sample[place.saved]
                 os.chown(new, uid, gid)
                 os.chmod(new, mode)
-
-
-def _load(restore: Restore, saved: ExtractedBackup, name: str) -> None:
-    """Replace a database's restored files, which were copied while it ran, with its dump."""
-    node, kind = restore.node, kind_of(name)
-    assert kind is not None
-    variables = [f"name={name}", f"instance={name.partition('@')[2]}"]
-    try:
-        found = node.run(["env", *variables, *shell(kind.locate)]).splitlines()
-        directories = list(dict.fromkeys(os.path.realpath(path) for path in found))
-        for directory in directories or ["its directory"]:
-            if not any(_is_restored(place, directory) for place in restore.record.places):
-                raise CommandFailed(f"because {directory} has not come from the backup")
-        owner = node.run(["stat", "-c", "%U", directories[0]])
-        script = shell(kind.load, *directories)
-        command = ["runuser", "-u", owner, "--", "env", "-C", directories[0], *variables, *script]
-        node.script(_WITH_INPUT, saved.dump_file(name), *command, timeout=COPY_TIMEOUT)
-    except CommandFailed as error:
-        raise errors.Failed(
-            f"cannot load the dump of {name} {error.reason}",
-            remedy=f"fix that; or restore with --ignore {name}, and load the dump yourself",
-        ) from None
-
-
-def _is_restored(place: DataPlace, directory: str) -> bool:
-    """Return True if a directory has only copies from the backup, and mailha's own files."""
-    for path in place.spared:
-        is_own = os.path.basename(path).startswith(OF_DISK)
-        if is_within(directory, [path]) or is_within(path, [directory]) and not is_own:
-            return False
-    return is_within(directory, [place.path])
 
 
 def copy_step(restore: Restore, saved: ExtractedBackup) -> Step:
@@ -235,14 +192,15 @@ def exchange_steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
         restore.step("move-in", "put the copy in their place", lambda: _move_in(restore, saved)),
     ]
     for name in record.dumps:
-        load = functools.partial(_load, restore, saved, name)
+        load = functools.partial(databases.load, restore, saved, name)
         steps.append(restore.step(f"load {name}", f"load the dump of {name}", load))
-    return steps
+    return [*steps, *counters.steps(restore, saved)]
 
 
 def remove_work(node: Node, disks: Sequence[str]) -> None:
     """Delete WORK. It has only copies from the backup, and on a pair the record."""
     for disk in disks:
-        with own_directory(disk, WORK) as work:
-            node.run(["find", f"{work}/", "-mindepth", "1", "-delete"], timeout=COPY_TIMEOUT)
-        os.rmdir(os.path.join(disk, WORK))
+        for name in directories.existing(disk, WORK):
+            with directories.own(disk, name) as work:
+                node.run(["find", f"{work}/", "-mindepth", "1", "-delete"], timeout=COPY_TIMEOUT)
+            os.rmdir(os.path.join(disk, name))

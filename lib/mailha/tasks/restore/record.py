@@ -34,6 +34,8 @@ class DataPlace:
     disk, source: the mount point of its file system, and its path below that. Files can be renamed
         only within one mount.
     spared: the paths below `path` that stay as they are.
+    is_database_disk: True if it is both the top of its disk and the data directory of a database.
+        The restore's own directories are then in lost+found, which the database must ignore anyway.
     """
 
     path: str
@@ -41,6 +43,12 @@ class DataPlace:
     disk: str
     source: str
     spared: list[str] = field(default_factory=list)
+    is_database_disk: bool = False
+
+    @property
+    def inside(self) -> str:
+        """Its path on the disk, with a leading slash; "" for the top of the disk."""
+        return self.source.removeprefix(self.disk.rstrip("/"))
 
 
 @dataclass
@@ -52,6 +60,7 @@ class RestoreRecord:
     dumps: the databases that get their dumps.
     done: the keys of the finished steps.
     queues, held: on a pair, the present queue directories, and the messages that were put on hold.
+    counters: on a pair, the counters that Kopano's present database had.
     packages: on a fresh machine, the requests for the package manager.
     removed: the packages that have to make way for those.
     address, is_opening: --address and --pair-is-gone.
@@ -71,6 +80,7 @@ class RestoreRecord:
     address: str = ""
     is_opening: bool = False
     is_undoing: bool = False
+    counters: dict[str, int] = field(default_factory=dict)
 
 
 def read(directory: str) -> RestoreRecord | None:
@@ -93,6 +103,9 @@ class Restore:
     """A restore on this machine. Its methods raise errors.Failed."""
 
     record: RestoreRecord
+
+    replaces_live_data = True
+    """False if the data that are set aside do not show what the clients have seen."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine, self.node = machine, local(machine)

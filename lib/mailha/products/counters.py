@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The counters of a mail store, which a restore must not turn back.
+
+A client remembers the UIDs that it has seen. If a new message gets one of them, a POP3 client never
+fetches it, and an IMAP client shows the old message from its cache. The protocols allow gaps, so a
+counter may be raised by any amount, and the clients keep their caches.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+from typing import BinaryIO, Callable, Iterator, NamedTuple
+
+MIN_GAP, GAP_PER_SECOND = 1_000_000, 10
+"""The gap after a counter whose last value is unknown grows with the age of the backup.
+
+So a later restore of the same backup continues above an earlier one.
+"""
+
+
+class FolderCounters(NamedTuple):
+    """The counters of one IMAP folder.
+
+    validity: its UIDVALIDITY; 0 if it has none yet.
+    modseq: at least its HIGHESTMODSEQ, which counts the changes; 0 if the file has none.
+    """
+
+    validity: int
+    next_uid: int
+    modseq: int = 0
+
+
+class CounterFile(NamedTuple):
+    """A kind of file that has the counters of a folder.
+
+    Both functions take the path of the file, and the server must be stopped. They raise OSError,
+    and ValueError if the file is damaged or has an unknown format.
+    """
+
+    name: str
+    read: Callable[[str], FolderCounters]
+    write: Callable[[str, FolderCounters], None]
+
+
+def gap(age: float) -> int:
+    """Return the gap for a backup of this age, in seconds."""
+    return MIN_GAP + GAP_PER_SECOND * max(0, int(age))
+
+
+def skip(counter: int, distance: int) -> int:
+    """Return a 32-bit counter after a gap. It keeps at least half of its remaining numbers."""
+    limit = 1 << 31 if counter < 1 << 31 else 1 << 32  # some programs store it with a sign
+    return counter + min(distance, (limit - counter) // 2)
+
+
+def continued(
+    restored: FolderCounters, present: FolderCounters | None, distance: int
+) -> FolderCounters:
+    """Return the counters with which a restored folder continues.
+
+    present: the counters before the restore, if they are known.
+    distance: the gap, in case they do not tell the last UID.
+    """
+    if present == restored or not restored.validity:
+        return restored
+    if present and present.validity == restored.validity and present.next_uid >= restored.next_uid:
+        # A client that sees the modseq of its last visit would not look for changes.
+        return present._replace(modseq=max(present.modseq, restored.modseq) + 1)
+    return FolderCounters(
+        restored.validity, skip(restored.next_uid, distance), restored.modseq + distance
+    )
+
+
+@contextlib.contextmanager
+def opened(path: str, flags: int = os.O_RDONLY) -> Iterator[BinaryIO]:
+    """Open a regular file in a user's directory, which may also have links and FIFOs."""
+    with open(
+        os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK), "r+b" if flags else "rb"
+    ) as file:
+        if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+            raise ValueError("not a regular file")
+        yield file

@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The counters in Kopano's database, which a restore must not turn back.
+
+The table singleinstances numbers the attachment files. Kopano writes a short message as N, but
+reads N.gz first. So a number that is given out twice shows one user the message of another.
+
+Clients remember other counters: the UIDs of IMAP (imapseq), the ids of the folders, which are their
+UIDVALIDITY (hierarchy), and the state of ActiveSync (changes, syncs, source_key_auto_increment).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Mapping, NamedTuple
+
+from mailha.node.machine import Machine
+from mailha.products import counters
+from mailha.products.kopano import cfg
+from mailha.products.kopano.configuration import ATTACHMENT_PATH
+
+FILE_NUMBERS = "singleinstances"
+
+_UIDS, _SOURCE_KEYS = "imapseq", "source_key_auto_increment"
+"""Rows of the table settings. The first is decimal; the second has 8 bytes, the lowest first."""
+
+QUERY = f"""\
+/*!80000 SET SESSION information_schema_stats_expiry = 0 */;
+SELECT table_name, auto_increment FROM information_schema.tables
+    WHERE table_schema = DATABASE() AND auto_increment IS NOT NULL AND table_name != 'names';
+SELECT name, CONV(HEX(REVERSE(value)), 16, 10) FROM settings WHERE name = '{_SOURCE_KEYS}';
+SELECT name, CAST(value AS UNSIGNED) FROM settings WHERE name = '{_UIDS}';
+"""
+"""Prints the counters. The ids in the table names have only 15 bits, so they allow no gap."""
+
+_NUMBERED_FILE = re.compile(r"(?:/\d+/\d+/|/.+/s[0-9A-Fa-f]{32}i)(\d+)(?:\.gz)?(?:\.deleted)?")
+"""A path with a file number, in the storages files and files_v2 (ECAttachmentStorage.cpp)."""
+
+
+class Store(NamedTuple):
+    """The name of Kopano's database, and the directory of its attachment files."""
+
+    database: str
+    attachments: str
+
+    def sql(self, statements: str) -> str:
+        """Return statements for the mariadb client that act on this database."""
+        return f"USE {_quoted(self.database)};\n{statements}"
+
+
+def store(machine: Machine, config_dir: str) -> Store:
+    """Return where a server keeps its data. Raises FileNotFoundError and errors.Failed."""
+    settings = cfg.read(machine, f"{config_dir}/server.cfg").values()
+    return Store(
+        settings.get("mysql_database") or "kopano",
+        os.path.normpath(settings.get("attachment_path") or ATTACHMENT_PATH),
+    )
+
+
+def parse(output: str) -> dict[str, int]:
+    """Return the counters that QUERY has printed, by name."""
+    return {name: int(value) for name, value in re.findall(r"(?m)^(\w+)\t(\d+)$", output)}
+
+
+def highest_file_number(directory: str) -> int:
+    """Return the highest number of an attachment file; 0 if there is none."""
+    highest = 0
+    for parent, directories, files in os.walk(directory):
+        for name in (*directories, *files):
+            if match := _NUMBERED_FILE.fullmatch(f"{parent.removeprefix(directory)}/{name}"):
+                highest = max(highest, int(match[1]))
+    return highest
+
+
+def raising(restored: Mapping[str, int], seen: Mapping[str, int], gap: int) -> str:
+    """Return the statements that leave a gap after each counter.
+
+    seen: higher values that some counters are known to have had.
+    """
+    statements = []
+    for name, value in restored.items():
+        highest = max(value, seen.get(name, 0))
+        if name == _SOURCE_KEYS:
+            key = (highest + gap).to_bytes(8, "little").hex()
+            statement = f"UPDATE settings SET value = X'{key}' WHERE name = '{name}'"
+        elif name == _UIDS:
+            uid = counters.skip(highest, gap)
+            statement = f"UPDATE settings SET value = '{uid}' WHERE name = '{name}'"
+        else:
+            number = counters.skip(highest, gap)
+            statement = f"ALTER TABLE {_quoted(name)} AUTO_INCREMENT = {number}"
+        statements.append(f"{statement};\n")
+    return "".join(statements)
+
+
+def _quoted(name: str) -> str:
+    return "`" + name.replace("`", "``") + "`"

@@ -1,0 +1,57 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Change a restored database while its service is stopped."""
+
+from __future__ import annotations
+
+import os
+
+from mailha.common import errors
+from mailha.pair.copying import COPY_TIMEOUT
+from mailha.pair.node import CommandFailed, shell
+from mailha.products.dumps import kind_of
+from mailha.site.places import is_within
+from mailha.tasks.restore.extracted import OF_DISK, ExtractedBackup
+from mailha.tasks.restore.record import DataPlace, Restore
+
+_WITH_INPUT = 'file=$1; shift; exec "$@" <"$file"'
+
+
+def load(restore: Restore, saved: ExtractedBackup, name: str) -> None:
+    """Replace a database's restored files, which were copied while it ran, with its dump."""
+    kind = kind_of(name)
+    assert kind is not None
+    try:
+        command = as_owner(restore, name, kind.load)
+        restore.node.script(_WITH_INPUT, saved.dump_file(name), *command, timeout=COPY_TIMEOUT)
+    except CommandFailed as error:
+        raise errors.Failed(
+            f"cannot load the dump of {name} {error.reason}",
+            remedy=f"fix that; or restore with --ignore {name}, and load the dump yourself",
+        ) from None
+
+
+def as_owner(restore: Restore, name: str, script: str) -> list[str]:
+    """Return the command that runs a script as Dump.load runs.
+
+    Raises CommandFailed unless all files of the database have come from the backup.
+    """
+    node, kind = restore.node, kind_of(name)
+    assert kind is not None
+    variables = [f"name={name}", f"instance={name.partition('@')[2]}"]
+    found = node.run(["env", *variables, *shell(kind.locate)]).splitlines()
+    directories = list(dict.fromkeys(os.path.realpath(path) for path in found))
+    for directory in directories or ["its directory"]:
+        if not any(_is_restored(place, directory) for place in restore.record.places):
+            raise CommandFailed(f"because {directory} has not come from the backup")
+    owner = node.run(["stat", "-c", "%U", directories[0]])
+    command = ["runuser", "-u", owner, "--", "env", "-C", directories[0], *variables]
+    return [*command, *shell(script, *directories)]
+
+
+def _is_restored(place: DataPlace, directory: str) -> bool:
+    """Return True if a directory has only copies from the backup, and mailha's own files."""
+    for path in place.spared:
+        is_own = os.path.basename(path).startswith(OF_DISK)
+        if is_within(directory, [path]) or is_within(path, [directory]) and not is_own:
+            return False
+    return is_within(directory, [place.path])

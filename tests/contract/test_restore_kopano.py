@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A restore of Kopano's tables and files, with a real MariaDB that has a disk of its own."""
+
+from __future__ import annotations
+
+import pytest
+from exchanging import documented, server
+
+from mailha.products.counters import MIN_GAP
+
+pytestmark = pytest.mark.each_debian
+
+FUNCTIONS = """
+files=/var/lib/kopano/attachments
+start() {
+    mariadbd --user=mysql --skip-networking </dev/null >/dev/null 2>&1 &
+    await "mariadb -e 'DO 1'"
+}
+stop() { mariadb-admin shutdown || :; await "! pgrep -r RSD -x mariadbd"; }
+save() { exchange-data save kopano /var/lib/kopano /var/lib/mysql; }
+sql() { mariadb -N kopano -e "$1"; }
+"""
+
+SETTINGS = "[mysqld]\ninnodb_log_file_size = 8M\nignore-db-dirs = lost+found\n"
+
+# The columns that count, as kopano-server 8 to 11 creates them.
+TABLES = """
+CREATE DATABASE kopano; USE kopano;
+CREATE TABLE singleinstances (instanceid INT UNSIGNED AUTO_INCREMENT, KEY (instanceid));
+CREATE TABLE hierarchy (id INT UNSIGNED AUTO_INCREMENT KEY);
+CREATE TABLE changes (id INT UNSIGNED AUTO_INCREMENT UNIQUE);
+CREATE TABLE names (id INT AUTO_INCREMENT KEY);
+CREATE TABLE settings (name VARCHAR(185) BINARY KEY, value BLOB NOT NULL);
+INSERT INTO settings VALUES ('imapseq', '53'), ('source_key_auto_increment', X'3200000000000000');
+INSERT INTO singleinstances VALUES (7);
+"""
+
+IN_USE = """INSERT INTO singleinstances VALUES (5000000); INSERT INTO hierarchy VALUES (6000000);
+INSERT INTO changes VALUES (7000000); UPDATE settings SET value = '8000000' WHERE name = 'imapseq';
+UPDATE settings SET value = X'4054890000000000' WHERE name LIKE 'source%'"""
+
+
+@pytest.fixture
+def kopano(checkout_layer):
+    with server(checkout_layer, FUNCTIONS) as machine:
+        machine.mount_disk("/var/lib/mysql")
+        machine.write("/etc/mysql/conf.d/site.cnf", SETTINGS)
+        machine.sh(f"""mkdir -p /etc/kopano /run/mysqld $files/7/0; : >/etc/kopano/server.cfg
+            chown mysql: /var/lib/mysql /run/mysqld; mariadb-install-db --user=mysql --skip-test-db
+            start; mariadb -e "{TABLES}" """)
+        yield machine
+
+
+def next_numbers(machine):
+    """Return the next file number, object, change, UID, source key and property name."""
+    insert = "INSERT INTO {} VALUES (NULL); SELECT LAST_INSERT_ID();".format
+    *numbers, key, name = machine.sh(f"""sql "{insert("singleinstances")}{insert("hierarchy")}
+        {insert("changes")} SELECT value FROM settings WHERE name = 'imapseq';
+        SELECT HEX(value) FROM settings WHERE name LIKE 'source%'; {insert("names")}" """).split()
+    return [*map(int, numbers), int.from_bytes(bytes.fromhex(key), "little"), int(name)]
+
+
+def test_pair_gives_out_no_number_twice_and_can_be_backed_up_again(kopano):
+    databases = kopano.sh("sql 'SHOW DATABASES'")
+    kopano.sh(f'save; sql "{IN_USE}"')
+    *known, _ = next_numbers(kopano)
+    assert kopano.restore("pair") == ""
+    *now, name = next_numbers(kopano)
+    assert all(old < new < old + 2 * MIN_GAP for old, new in zip(known, now)) and name == 1
+    assert kopano.sh("sql 'SHOW DATABASES'") == databases
+    kopano.sh(
+        "ls /var/lib/mysql/lost+found/.before-restore-*/kopano; mariadb-upgrade --force; save"
+    )
+
+
+@pytest.mark.parametrize(
+    "options, file",
+    [("", "0/0/9000000.gz"), ("STOPPED=yes", f"00/00/s{'A' * 32}i9000000")],
+    ids=["dump", "stopped"],
+)
+def test_fresh_machine_gives_out_no_number_of_a_saved_file(kopano, options, file):
+    during = f"install -D /dev/null $files/{file}; touch $files/2024010112"
+    during += "; . /root/functions; stop" if options else ""
+    kopano.sh(f'export DURING="{during}" {options}; save')
+    assert kopano.restore("fresh") == ""
+    file_number, *others, _ = next_numbers(kopano)
+    assert 9000000 < file_number < 9000000 + 2 * MIN_GAP and min(others) > MIN_GAP
+    kopano.sh("save")
+
+
+def test_disk_without_lost_and_found_can_be_backed_up_and_restored_again(kopano):
+    kopano.sh("stop; sed -i /ignore/d /etc/mysql/conf.d/site.cnf; rmdir /var/lib/mysql/lost+found")
+    kopano.sh("start; save")
+    assert kopano.restore("pair") == ""
+    kopano.sh("mariadb-upgrade --force; save")
+    assert kopano.restore("pair") == ""
+    assert kopano.sh("sql 'SELECT * FROM singleinstances'; save") == "7"
+
+
+def test_manual_repairs_a_restore_of_1_2(kopano):
+    known = next_numbers(kopano)
+    kopano.sh("""cd $files/7/0; mkdir /var/lib/mysql/.before-restore-2027-01-01-120000
+        for name in 7.gz 207 407.gz 607; do echo "$name" >$name; touch -d yesterday $name; done
+        echo new >7; echo new >207.gz; ! save""")
+    kopano.sh(documented("AUTO_INCREMENT"))
+    kopano.sh(documented("wrong-files", "upgrading.md"))
+    kopano.sh(documented("lost+found", "upgrading.md"))
+    assert kopano.sh("ls $files/7/0").split() == ["207.gz", "407.gz", "607", "7"]
+    *now, name = next_numbers(kopano)
+    assert all(new > old + MIN_GAP for old, new in zip(known, now)) and name == 2
+    kopano.sh("save")

@@ -1,0 +1,211 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""After a restore, a real Dovecot or Cyrus gives no new message a UID that a client has seen."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from exchanging import SUITE, documented, server
+
+from mailha.products.counters import MIN_GAP
+from mailserver.recipe import DOVECOT, MAIL
+
+pytestmark = pytest.mark.each_debian
+
+# Adds messages to a folder, and prints what the clients then see.
+CLIENT = """
+import imaplib, json, poplib, re, sys
+folder, *subjects = sys.argv[1:]
+imap = imaplib.IMAP4("127.0.0.1")
+imap.login("anna", "secret")
+imap.create(folder)
+for subject in subjects:
+    message = f"Subject: {subject}\\r\\n\\r\\ntext\\r\\n".encode()
+    assert imap.append(folder, None, None, message)[0] == "OK"
+assert imap._simple_command("SELECT", folder, "(CONDSTORE)")[0] == "OK"
+imap.state = "SELECTED"
+seen = {name: int(imap.response(name)[1][0] or 0) for name in ("UIDVALIDITY", "HIGHESTMODSEQ")}
+seen["uids"] = {}
+for item in imap.uid("FETCH", "1:*", "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")[1]:
+    if isinstance(item, tuple):
+        seen["uids"][item[1].split()[1].decode()] = int(re.search(rb"UID (\\d+)", item[0])[1])
+imap.logout()
+pop = poplib.POP3("127.0.0.1")
+pop.user("anna")
+pop.pass_("secret")
+seen["uidls"] = [line.split()[1].decode() for line in pop.uidl()[1]]
+pop.quit()
+print(json.dumps(seen))
+"""
+
+DOVECOT_FUNCTIONS = """
+start() { dovecot </dev/null >/dev/null 2>&1; await "ss -ltn | grep :143"; }
+stop() { doveadm stop; await "! pgrep -r RSD -x 'dovecot|imap|pop3|anvil'"; }
+save() { exchange-data save dovecot /mail; }
+complaints() { grep -E 'Error|Warning|Panic' /var/log/dovecot.log | grep -v 'master: ' || :; }
+"""
+
+# This user database cannot list its users.
+DOVECOT_2_3 = """mail_location = {driver}:~/mail{index}
+disable_plaintext_auth = no
+passdb {{
+  driver = static
+  args = password=secret
+}}
+userdb {{
+  driver = static
+  args = uid=5000 gid=5000 home=/mail/%n allow_all_users=yes
+}}
+"""
+
+DOVECOT_2_4 = """dovecot_config_version = 2.4.0
+dovecot_storage_version = 2.4.0
+mail_driver = {driver}
+mail_path = ~/mail
+mail_index_path = {index}
+mail_home = /mail/%{{user}}
+mail_uid = 5000
+mail_gid = 5000
+passdb static {{
+  password = secret
+}}
+userdb static {{
+  allow_all_users = yes
+}}
+"""
+
+CYRUS_FUNCTIONS = """
+start() {
+    setsid /usr/lib/cyrus/bin/master -d -p /run/cyrus/pid </dev/null >/dev/null 2>&1
+    await "ss -ltn | grep :143"
+}
+stop() { kill $(cat /run/cyrus/pid); await "! pgrep -r RSD -u cyrus"; }
+save() { exchange-data save cyrus /mail; }
+complaints() {    # reconstruct prints each mailbox, and what it would repair
+    runuser -u cyrus -- /usr/lib/cyrus/bin/reconstruct -n -r user/anna | grep ' ' || :
+}
+"""
+
+IMAPD = """configdirectory: /mail/conf
+partition-default: /mail/spool
+defaultpartition: default
+unixhierarchysep: yes
+autocreate_quota: 0
+allowplaintext: yes
+sasl_pwcheck_method: alwaystrue
+mboxname_lockpath: /run/cyrus/lock
+proc_path: /run/cyrus/proc
+conversations: yes
+"""
+
+CYRUS_SERVICES = """START {
+ recover cmd="/usr/sbin/cyrus ctl_cyrusdb -r"
+}
+SERVICES {
+ pop3 cmd="pop3d" listen="127.0.0.1:110"
+ imap cmd="imapd" listen="127.0.0.1:143"
+}
+"""
+
+
+def start_dovecot(machine, driver, index=""):
+    if SUITE in ("bullseye", "bookworm"):
+        settings = DOVECOT_2_3.format(driver=driver, index=index and f":INDEX={index}")
+    else:
+        settings = DOVECOT_2_4.format(driver=driver, index=index)
+    settings += "protocols = imap pop3\nlisten = 127.0.0.1\nssl = no\n"
+    machine.write("/etc/dovecot/dovecot.conf", f"{settings}log_path = /var/log/dovecot.log\n")
+    machine.sh("install -d -o 5000 -g 5000 /mail; start")
+
+
+def start_cyrus(machine):
+    machine.write("/etc/imapd.conf", IMAPD)
+    machine.write("/etc/cyrus.conf", CYRUS_SERVICES)
+    machine.sh("""install -d -o cyrus /mail /mail/conf /mail/spool /run/cyrus /run/cyrus/lock
+        install -d -o cyrus /run/cyrus/proc; start""")
+
+
+@pytest.fixture
+def dovecot(checkout_layer):
+    with server(checkout_layer, DOVECOT_FUNCTIONS, DOVECOT) as machine:
+        yield machine
+
+
+@pytest.fixture
+def cyrus(checkout_layer):
+    with server(checkout_layer, CYRUS_FUNCTIONS, MAIL) as machine:
+        start_cyrus(machine)
+        yield machine
+
+
+@pytest.fixture(params=["maildir", "sdbox", "mdbox", "mdbox ~/indexes", "mbox", "cyrus"])
+def store(request):
+    if request.param == "cyrus":
+        return request.getfixturevalue("cyrus")
+    machine = request.getfixturevalue("dovecot")
+    start_dovecot(machine, *request.param.split())
+    return machine
+
+
+def add(machine, *subjects, folder="INBOX"):
+    machine.write("/root/client", CLIENT)
+    return json.loads(machine.sh(f"python3 /root/client {folder} {' '.join(subjects)}"))
+
+
+def test_new_message_gets_no_known_uid(store):
+    add(store, "saved")
+    add(store, "saved", folder="Unchanged")
+    store.sh("save")
+    known = add(store, "lost", "also-lost")
+    for where, subject in (("pair", "first"), ("pair", "second"), ("fresh", "third")):
+        assert store.restore(where) == ""
+        assert add(store)["HIGHESTMODSEQ"] > known["HIGHESTMODSEQ"]
+        now, last = add(store, subject), max(known["uids"].values())
+        assert now["UIDVALIDITY"] == known["UIDVALIDITY"] and now["uidls"][0] == known["uidls"][0]
+        assert now["uidls"][1] not in known["uidls"]
+        if where == "pair":
+            assert now["uids"] == {"saved": 1, subject: last + 1}
+            assert add(store, "new", folder="Unchanged")["uids"]["new"] == last - 1
+        else:
+            assert now["uids"].pop(subject) > MIN_GAP and now["uids"] == {"saved": 1}
+        known = now
+    assert store.sh("complaints; save") == ""
+
+
+def test_deleted_mailbox_continues_after_a_gap(dovecot):
+    start_dovecot(dovecot, "maildir")
+    add(dovecot, "saved")
+    dovecot.sh("save; rm -r /mail/anna")
+    add(dovecot, "in-another-inbox")
+    assert dovecot.restore("pair") == ""
+    dovecot.sh("find /mail/anna -name 'dovecot.index*' -delete")  # as administrators do
+    assert add(dovecot, "new")["uids"]["new"] > MIN_GAP
+    assert dovecot.sh("complaints; save") == ""
+
+
+def test_busy_folder_with_a_rotated_log_continues(dovecot):
+    start_dovecot(dovecot, "sdbox")
+    dovecot.sh("""printf 'mail_index_log_rotate_max_size = 4k\\n' >>/etc/dovecot/dovecot.conf
+        doveadm reload""")
+    add(dovecot, *map(str, range(60)))
+    dovecot.sh("ls /mail/anna/mail/mailboxes/INBOX/dbox-Mails/dovecot.index.log.2; save")
+    known = add(dovecot, *map(str, range(60, 120)))
+    assert dovecot.restore("pair") == ""
+    assert add(dovecot)["HIGHESTMODSEQ"] > known["HIGHESTMODSEQ"]
+    assert add(dovecot, "new")["uids"]["new"] == 121
+    assert dovecot.sh("complaints; save") == ""
+
+
+def test_manual_renumbers_the_folders_that_the_plan_warns_of(dovecot):
+    start_dovecot(dovecot, "mbox", "MEMORY")
+    add(dovecot, "saved")
+    add(dovecot, "saved", folder="Other")
+    dovecot.sh("save")
+    known = [add(dovecot, "lost", folder=folder) for folder in ("INBOX", "Other")]
+    assert "finds no folder of Dovecot or Cyrus" in dovecot.restore("pair")
+    dovecot.sh(documented("uid-validity").replace("anna@example.org", "anna"))
+    now = [add(dovecot, "new", folder=folder) for folder in ("INBOX", "Other")]
+    assert all(new["UIDVALIDITY"] > old["UIDVALIDITY"] for new, old in zip(now, known))
+    assert len(now[0]["uidls"]) == 2 and not set(now[0]["uidls"]) & set(known[0]["uidls"])
+    dovecot.sh("save")
