@@ -2,8 +2,10 @@
 """The steps that copy the site to the mail disk, with real disks and mounts."""
 
 import contextlib
+import os
 import re
 import shlex
+import struct
 
 import pytest
 from two_machines import AGENTS
@@ -11,9 +13,10 @@ from two_machines import AGENTS
 from mailha.check import site as check_site
 from mailha.common import errors
 from mailha.services import contents
-from mailha.site import originals, source_mounts
+from mailha.site import disk_parents, originals, source_mounts
 from mailha.steps import homes, volumes
 from mailha.steps.state import MOVED
+from mailha.tasks.setup import repair
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from mailha.tasks.setup.steps import data, holders, returning, single, transfer
 
@@ -226,3 +229,97 @@ def test_change_by_a_rehearsal_is_discarded_although_size_and_time_match(machine
     transfer.DiscardRehearsal(pair, copy).apply()
     with data.mounted(pair):
         assert alice.read(MOUNT_POINT + MESSAGE) == "mail"
+
+
+def readers(host, file):
+    """Return the users who can read a file."""
+    script = 'for user in anna bert nobody; do ! runuser -u $user -- cat "$1" >&2 || echo $user; done'
+    return host.sh(script, file).split()
+
+
+def deny_bert(directory):
+    """Give a directory with mode 0755 the ACL u:bert:---. The image has no setfacl."""
+    entries = [(1, 7, -1), (2, 0, 2002), (4, 5, -1), (16, 5, -1), (32, 5, -1)]
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+    os.setxattr(directory, "system.posix_acl_access", acl)
+
+
+PRIVATE = {
+    "/root/project": [],
+    "/var/lib/private/webmail": [],
+    "/opt/of-anna/open/data": ["anna"],
+    "/opt/of-group/data": ["bert"],
+    "/opt/with-acl/data": ["anna", "nobody"],
+    "/opt/open/data": ["anna", "bert", "nobody"],
+}
+"""Directories that only their parents protect, with the users who can read them."""
+
+
+def with_private_data(machines):
+    alice = machines.alice
+    for host in machines.hosts:
+        host.sh("useradd -u 2001 anna; useradd -u 2002 bert")
+    for directory in PRIVATE:
+        alice.write(f"{directory}/file")
+    alice.sh("chmod 700 /root /var/lib/private; chown anna: /opt/of-anna; chgrp bert /opt/of-group\n"
+             "chmod 750 /opt/of-anna /opt/of-group")
+    deny_bert(alice.path("/opt/with-acl"))
+    assert all_readers(alice) == PRIVATE
+    pair = formatted(machines, list(PRIVATE))
+    first_copy(pair)
+    for host in machines.hosts:
+        host.write(contents.FILE, pair.site.contents.to_json())
+    return pair
+
+
+def all_readers(host, top=""):
+    return {directory: readers(host, f"{top}{directory}/file") for directory in PRIVATE}
+
+
+MOUNT_SITE = f"mkdir -p {MOUNT_POINT}; mount /dev/san {MOUNT_POINT}; {SITE_MOUNTS} start"
+UNMOUNT_SITE = f"{SITE_MOUNTS} stop; umount {MOUNT_POINT}"
+
+
+def test_private_data_stay_private_on_the_mail_disk_and_on_the_standby(machines):
+    bob = machines.bob
+    with_private_data(machines)
+    bob.sh(f"rm -rf /var/lib/private; {MOUNT_SITE}")
+    assert all_readers(bob, MOUNT_POINT) == all_readers(bob) == PRIVATE
+    assert not bob.node.call(disk_parents.find, sources=contents.read(bob.machine).mounts)
+    bob.sh(f"! runuser -u anna -- mv {MOUNT_POINT}/opt/of-anna/open {MOUNT_POINT}/opt/of-anna/x")
+    bob.sh(UNMOUNT_SITE)
+
+
+def test_parent_that_is_a_link_protects_as_the_way_to_its_target(machines):
+    alice = machines.alice
+    alice.write("/root/a/data/file")
+    alice.sh("useradd anna; useradd bert; chmod 700 /root; ln -s /root/a /opt/link")
+    data.copy(alice.node, {"/opt/link/data": "/mnt/opt/link/data"}, [])
+    assert alice.path("/mnt/opt/link/data/file").exists()
+    assert readers(alice, "/mnt/opt/link/data/file") == []
+
+
+def test_open_parents_of_an_earlier_release_are_reported_and_closed(machines):
+    (alice, bob), pair = machines.hosts, with_private_data(machines)
+    aside = f"{MOUNT_POINT}/.before-restore-1"
+    alice.sh(f"mount /dev/san {MOUNT_POINT}; cd {MOUNT_POINT}; mkdir old; mv root var opt old")
+    for top in (MOUNT_POINT, aside):
+        for directory in PRIVATE:
+            alice.write(f"{top}{directory}/file")
+    alice.sh(f"{SITE_MOUNTS} start")
+    bob.sh("mkdir -p /opt/of-anna/open/data /opt/of-group/data /opt/with-acl/data")
+
+    def findings(host):
+        names = host.node.call(disk_parents.find, sources=pair.site.contents.mounts)
+        return list(check_site.requirements.find_problems(host.name, {"site-readable": names}))
+
+    assert len(findings(alice)) == 1 and not findings(bob)
+    for step in repair.steps(pair, findings(alice)):
+        step.apply()
+    assert not findings(alice)
+    for top in ("", MOUNT_POINT, aside):
+        assert all_readers(alice, top) == PRIVATE
+    alice.sh(f"{SITE_MOUNTS} monitor; {UNMOUNT_SITE}")
+    bob.sh(MOUNT_SITE)
+    assert all_readers(bob) == PRIVATE and not findings(bob)
+    bob.sh(UNMOUNT_SITE)

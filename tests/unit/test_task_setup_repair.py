@@ -79,7 +79,16 @@ def start_without_guard(pair):
     pair.bob.add_unit("redis.service", active=True)
 
 
+def close_parent(pair):
+    directory, source = next(iter(pair.site.contents.mounts.items()))
+    for path in (directory, source):
+        pair.alice.files.make_directory(path)
+        pair.alice.bind(path, source)
+    pair.alice.path(directory).parent.chmod(0o700)
+
+
 CHANGES = [
+    ("site-readable", close_parent),
     ("site-setting", lambda pair: pair.alice.write(MAIN_CF, "biff = no\n")),
     ("site-unguarded", lambda pair: pair.alice.files.remove(guards.path_of("redis.service"))),
     ("runs-outside", start_without_guard),

@@ -18,7 +18,7 @@ from mailha.pair.node import local
 from mailha.products import programs
 from mailha.products.programs import Loss
 from mailha.services.contents import Contents
-from mailha.site import settings, unstarted
+from mailha.site import disk_parents, settings, unstarted
 
 
 class Requirement(NamedTuple):
@@ -77,6 +77,13 @@ TABLE = (
         _relay_faults,
         "on {node}, {names}",
         "While the node is the standby, mail from its own programs may not arrive.",
+    ),
+    Requirement(
+        catalog.SITE_READABLE,
+        WARNING,
+        lambda machine, site: disk_parents.find(machine, site.mounts),
+        "on {node}, more users can enter {names} than the original",
+        "Through the mail disk, local users can read files that are private at their usual path.",
     ),
 )
 

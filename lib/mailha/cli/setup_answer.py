@@ -30,6 +30,7 @@ MODULES = {
     "continuity": "mailha.tasks.setup.steps.continuity",
     "data": "mailha.tasks.setup.steps.data",
     "delivery": "mailha.flow.delivery",
+    "disk_parents": "mailha.site.disk_parents",
     "dissolve": "mailha.tasks.setup.dissolve",
     "docker": "mailha.steps.docker",
     "docker_limits": "mailha.site.docker.limits",

@@ -14,6 +14,7 @@ inventory           the packages, units and places combined
 survey              which resource runs which unit; the result is mailha.services.contents
 source_mounts       the bind mounts and mount options of the site's directories before the move
 originals           those directories after the move, as *.before-mailha
+disk_parents        the access to their parents on the mail disk
 mounts_agent        ocf:mailha:site-mounts
 services_agent      ocf:mailha:site-services
 docker/             a mail server in Docker

@@ -15,7 +15,7 @@ from typing import Iterator, Mapping, Sequence
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.values import Seconds
 from mailha.common import errors
-from mailha.node import labels, mounts
+from mailha.node import mounts, parents
 from mailha.node.commands import ChildFailed
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
@@ -82,7 +82,7 @@ def _mount(call: Call, machine: Machine, directory: str, source: str,
         raise errors.NotAllowedHere(f"{directory} is a symbolic link on this node",
                                     remedy="replace it with an empty directory")
     if not os.path.isdir(machine.root + directory):
-        with labels.copied(machine.root + source, machine.root + directory):
+        with parents.copied(machine.root + source, machine.root + directory):
             run("mkdir", "-p", directory)
     for path in node_local_paths:
         if path.startswith(f"{directory}/") and machine.files.exists(path):
@@ -96,7 +96,7 @@ def _mount(call: Call, machine: Machine, directory: str, source: str,
                 call.log.warning(f"{path} is not mounted, because it leads through a symbolic link")
             else:
                 create = ("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)
-                with labels.copied(machine.root + path, machine.root + place):
+                with parents.copied(machine.root + path, machine.root + place):
                     run(*create, place)
                 # With --make-rslave, later mounts appear here too, and unmounting here does not
                 # unmount the original.

@@ -319,6 +319,7 @@ def copy(pair: Pair, site: Contents) -> str:
     _copy_files(pair, site, own)
     empty_copies = active.call(skeleton.collect, timeout=SCAN_TIMEOUT)
     empty_copies += active.call(skeleton.link_targets, timeout=SCAN_TIMEOUT)
+    empty_copies += active.call(skeleton.closed_parents, paths=list(site.mounts))
     failures = standby.call(skeleton.create, copies=empty_copies, timeout=SCAN_TIMEOUT)
     host_names.record(pair)
     snapshot = active.call(_accounts, listed=listed)

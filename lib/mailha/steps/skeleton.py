@@ -15,7 +15,7 @@ import stat
 from contextlib import suppress
 from typing import Any, NamedTuple, Sequence
 
-from mailha.node import editor
+from mailha.node import editor, parents
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.products.postfix.agent import DEFAULT_QUEUE
@@ -73,6 +73,23 @@ def link_targets(machine: Machine) -> list[EmptyCopy]:
     targets, copies = places.relocation_targets(machine, PackageDatabase(machine)), []
     for path in sorted({*targets, *selection.ancestors(targets)} - places.PARENTS - {""}):
         with editor.locate(machine.root, path) as (directory, name):
+            copies.append(_describe(path, directory, name))
+    return copies
+
+
+@remote("skeleton.closed_parents")
+def closed_parents(machine: Machine, paths: Sequence[str], shared: bool = False) -> list[EmptyCopy]:
+    """Return the parents of these paths that not all users can enter, each after its own parents.
+
+    shared: include the closed ones of places.PARENTS, which also hold a machine's files.
+    """
+    closed = {path for path in set(selection.ancestors(paths)) - {""}
+              if os.path.isdir(machine.root + path) and parents.is_closed(machine.root + path)}
+    if not shared:
+        closed -= places.PARENTS
+    above, copies = set(selection.ancestors(closed)) - places.PARENTS - {""}, []
+    for path in sorted(closed | above):
+        with editor.locate(machine.root, path, links_of_root=True) as (directory, name):
             copies.append(_describe(path, directory, name))
     return copies
 

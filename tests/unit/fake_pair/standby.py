@@ -72,6 +72,7 @@ def selected(machine, listed):
 @remote("configuration.node_specific_files")
 @remote("configuration.receive_accounts")
 @remote("configuration.remote_servers")
+@remote("skeleton.closed_parents")
 @remote("skeleton.collect")
 @remote("skeleton.link_targets")
 @remote("skeleton.create")

@@ -19,7 +19,7 @@ from mailha.pair.copying import COPY_TIMEOUT, FILES_VANISHED
 from mailha.pair.node import CommandFailed, Node, shell
 from mailha.products.product import Volume
 from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
-from mailha.site import source_mounts
+from mailha.site import disk_parents, source_mounts
 from mailha.site.model import Pair, Site
 from mailha.steps import drbd, proofs
 from mailha.steps.state import MOVED
@@ -132,9 +132,12 @@ def copy(
     Raises errors.Failed.
     """
     meter = meter or CopyMeter(node)
+    for source in sources.values():
+        node.run(["mkdir", "-p", source])
+    if not since:
+        node.call(disk_parents.close, sources=dict(sources))
     for number, (directory, source) in enumerate(sources.items(), 1):
         meter.position = f"directory {number} of {len(sources)}, {directory}"
-        node.run(["mkdir", "-p", source])
         _copy_differences(node, directory, source, kept, is_urgent=bool(since))
         if since:
             _copy_recent_files(node, directory, source, kept, since)

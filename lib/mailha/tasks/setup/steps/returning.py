@@ -69,6 +69,8 @@ class ReturnDirectory(Step):
         """Make both local directories equal to the source, and keep each file that is replaced."""
         node, directory = self.node, self._directory
         backup = f"{directory}.{data.clock(node)}{BACKUP_SUFFIX}"
+        for holder in self._pair.nodes:
+            holder.make_directory(backup, 0o700)  # the directory itself may be closed
         options = ["-aHAX", "--checksum", "--delete", "--backup", f"--backup-dir={backup}"]
         rsync(node, self._pair.standby, options, f"{source}/", directory, timeout=COPY_TIMEOUT)
         copy = shell(COPY_UNDER_MOUNT, directory, *options, f"{source}/")
