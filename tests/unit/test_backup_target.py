@@ -6,6 +6,9 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import subprocess
+import tempfile
+from pathlib import Path
 
 import pytest
 from cli_machine import call
@@ -60,7 +63,7 @@ def test_backup_into_itself_is_reported(command):
     "env RESTIC_REPOSITORY=/srv/b restic -r /b backup", "borg create ssh://vault/srv/b::x",
     "borgmatic -c /etc/borgmatic.yaml", "restic -r /srv/nas/b backup --one-file-system",
     "tar --exclude=/usr/local/b -cf /usr/local/b/1.tar", "sh -c 'restic backup >/srv/log'",
-    """sh -c 'cd /srv; rsync -a "$@" vault:/srv' -""", """sh -c 'echo "'""", "sh -c '>'",
+    """sh -c 'cd /srv; rsync -aR "$@" vault:/srv' -""", """sh -c 'echo "'""", "sh -c '>'",
     f"sh -c 'dump | gzip >{DIRECTORY}/x.gz; restic backup'"])
 def test_harmless_command_is_not_reported(command):
     assert not warning(command)
@@ -87,6 +90,50 @@ def test_file_that_a_script_writes_is_reported_once_unless_it_is_a_log(tmp_path,
         file.write(bytes(MIN_WRITTEN))
         target_check("script", warnings, machine, str(tmp_path)).check_process(1)
     assert len(warnings) == count
+
+
+@pytest.mark.parametrize("script, option", [
+    ('rsync -a "$@" vault:/b', "-R"), ('rsync -a --rsh=R "$@" /b', "-R"),
+    ('cp -a "$@" /b', "--parents"), ('rsync -aRH "$@" /b', ""), ('rsync --relative "$@" /b', ""),
+    ('cp -a --parents "$@" /b', ""), ('tar -cf /b "$@"; rsync -a /b vault:', "")])
+def test_copy_that_cannot_be_restored_is_reported(script, option):
+    assert warning(shlex.join(["sh", "-c", script, "-"])).rpartition("; add ")[2] == option
+
+
+@pytest.fixture
+def public():
+    """A directory that all users can enter, unlike tmp_path."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        os.chmod(directory, 0o755)
+        yield Path(directory)
+
+
+@pytest.mark.parametrize("command", ["tar -cf {}", "sh -c 'tar -c \"$@\" | gzip >{}'"])
+def test_old_archive_that_all_users_can_read_is_reported(public, command):
+    archive = public / "b.tgz"
+    command = command.format(archive)
+    assert not warning(command)
+    archive.touch()
+    archive.chmod(0o640)
+    assert not warning(command)
+    archive.chmod(0o644)
+    public.chmod(0o750)
+    assert not warning(command)
+    public.chmod(0o755)
+    assert warning(command).startswith(f"all users can read the target {archive},")
+    subprocess.run(shlex.split(warning(command).split("'")[1]), check=True)
+    assert not warning(command)
+
+
+def test_readable_archive_of_a_script_is_reported_once(public):
+    machine, warnings = FakeMachine(), []
+    machine.processes.cgroup_of = lambda pid: "/system.slice/mailha-backup-7-0.scope"
+    machine.cgroups.processes = lambda scope: [os.getpid()] * 2
+    with open(public / "b", "wb", buffering=0) as file:
+        os.fchmod(file.fileno(), 0o644)
+        file.write(bytes(MIN_WRITTEN))
+        target_check("script", warnings, machine).check_process(1)
+    assert sum(f"can read the target {public}/b," in text for text in warnings) == 1
 
 
 @pytest.fixture

@@ -114,6 +114,17 @@ def test_services_return_and_the_next_backup_succeeds(interrupt):
     assert position > 5, site.pair.result
 
 
+def test_archive_is_not_readable_by_other_users(monkeypatch):
+    site, run, masks = Site(), plan.subprocess.Popen, {}
+
+    def record(argv, umask=None, **options):
+        masks[argv[argv.index("--") + 1]] = umask
+        return run(argv, **options)
+
+    monkeypatch.setattr(plan.subprocess, "Popen", record)
+    assert site.pair.run("backup -- true").code == 0 and masks["true"] == 0o077
+
+
 def test_failed_dump_stops_no_service():
     site = Site()
     site.alice.children.answer(["prlimit", "--core=0"], code=2)

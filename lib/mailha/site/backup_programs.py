@@ -72,6 +72,16 @@ class BackupCommand:
         """True if the program writes the backup to its standard output."""
         return self.program in ("tar", "bsdtar") and set(self._locations()) <= {"-", "/dev/stdout"}
 
+    @property
+    def missing_option(self) -> str:
+        """The option without which the program saves /var/vmail as vmail, or ""."""
+        if self.program == "rsync" and "$@" in self.arguments:
+            is_relative = any(re.match(r"-[a-zA-Z]*R|--relative$", word) for word in self.arguments)
+            return "" if is_relative else "-R"
+        if self.program == "cp" and ("$@" in self.arguments or self.values("-t")):
+            return "" if "--parents" in self.arguments else "--parents"
+        return ""
+
     def targets(self) -> Iterator[str]:
         """Yield the absolute local paths to which the program writes the backup."""
         locations = [self.stdout] if self.prints_archive or ARCHIVE.fullmatch(self.stdout) \

@@ -4,6 +4,8 @@
 Such a backup contains all earlier ones, and grows until the disk is full. It is not refused,
 because it may be the site's only backup. The check is silent if the target is on another disk and
 the program is told to skip it.
+
+Also warn of an archive that all users can read, and of a copy that `mailha restore` cannot use.
 """
 
 from __future__ import annotations
@@ -11,12 +13,14 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
+import stat
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import mounts, parents
 from mailha.node.machine import Machine
 from mailha.site.backup import DIRECTORY, UNIT
 from mailha.site.backup_programs import BackupCommand
@@ -28,7 +32,7 @@ REMEDY = "write the backup to another machine, or to a disk that holds no saved 
 
 
 class TargetCheck:
-    """Checks the targets of one backup, and warns at most once.
+    """Checks the targets of one backup, and gives each warning at most once.
 
     points: the mount points of the mail disks.
     paths: the paths that the backup saves.
@@ -44,6 +48,7 @@ class TargetCheck:
         self._calls = calls
         self._warn = warn
         self._has_warned = False
+        self._readable: set[str] = set()
 
     def check_command(self) -> None:
         """Check the targets that the command names. Raises errors.Failed."""
@@ -55,6 +60,9 @@ class TargetCheck:
                     raise errors.Failed(f"the target {target} would be deleted with the dumps, so "
                                         "no backup was made", remedy=REMEDY)
                 self.check(target)
+            if option := call.missing_option:
+                self._warn(f"{call.program} drops the leading directories of the paths, so "
+                           f"'mailha restore' cannot use this backup; add {option}")
 
     def check_process(self, pid: int) -> None:
         """Check the files that a program is writing. A script names its target in no argument."""
@@ -65,10 +73,28 @@ class TargetCheck:
                 return
             for member in self._machine.cgroups.processes(scope):
                 for path in _written_files(member):
-                    self.check(path)
+                    self._check_place(path)
+                    # A dead server must not keep this process from aborting the backup.
+                    if mounts.is_local(self._table.find(path)):
+                        self._check_mode(path)
 
     def check(self, target: str) -> None:
         """Check a path that has no symbolic link in it."""
+        self._check_place(target)
+        self._check_mode(target)
+
+    def _check_mode(self, target: str) -> None:
+        """The program's umask does not apply to a file that exists already."""
+        if target in self._readable:
+            return
+        with contextlib.suppress(OSError):
+            mode = os.stat(target).st_mode
+            if stat.S_ISREG(mode) and mode & stat.S_IROTH and parents.is_reachable(target):
+                self._readable.add(target)
+                self._warn(f"all users can read the target {target}, with its mail and passwords; "
+                           f"run 'chmod go= {shlex.quote(target)}', also for older archives")
+
+    def _check_place(self, target: str) -> None:
         if self._has_warned or not os.path.isabs(target):
             return
         if mounts.is_at_or_below(target, self._dumps):

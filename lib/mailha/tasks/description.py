@@ -24,6 +24,7 @@ from mailha.services.contents import Contents
 from mailha.site import backup, survey
 from mailha.site.docker import engine, storage
 from mailha.site.packages import BASE
+from mailha.site.places import topmost
 from mailha.status.gather import View
 from mailha.steps import apt, docker, packages, private_ports, rpm, skeleton
 
@@ -51,6 +52,7 @@ class Description:
     repositories, debconf: the files and the answers that install the packages.
     base_units: the running units of the operating system, such as rsyslog, with their packages.
     skeleton: the logs and directories outside the paths; see mailha.steps.skeleton.
+    parents: in the same form, the closed directories above the paths. An archive lacks them.
 
     firewalls: the rules of each node, as text.
     closed: the site's ports that strangers could not reach, each with the networks that could.
@@ -70,6 +72,7 @@ class Description:
     debconf: str = ""
     base_units: dict[str, str] = field(default_factory=dict)
     skeleton: list[Any] = field(default_factory=list)
+    parents: list[Any] = field(default_factory=list)
     firewalls: dict[str, str] = field(default_factory=dict)
     closed: dict[str, list[str]] = field(default_factory=dict)
     queues: list[str] = field(default_factory=list)
@@ -84,6 +87,7 @@ def add_machine(
     if not site.group:
         return  # only the same cluster can restore this backup
     for subject, add in (
+        ("parent directories", _add_parents),
         ("packages", _add_software),
         ("firewalls", _add_firewalls),
         ("containers", _add_containers),
@@ -92,6 +96,11 @@ def add_machine(
             add(machine, view, site, result)
         except errors.MailhaError as error:
             warn(f"the backup does not describe the {subject} completely: {error}")
+
+
+def _add_parents(machine: Machine, view: View, site: Contents, result: Description) -> None:
+    paths = topmost({*result.points, *result.paths} - {backup.DIRECTORY})
+    result.parents = local(machine).call(skeleton.closed_parents, paths=paths, shared=True)
 
 
 def _add_software(machine: Machine, view: View, site: Contents, result: Description) -> None:

@@ -150,7 +150,8 @@ class Backup:
                 self._stop_services()
             description.write(self._machine, self._description)
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
-            return self._run_in_scope([*command, *self._description.paths], observe)
+            # An archive holds all mail and all passwords.
+            return self._run_in_scope([*command, *self._description.paths], observe, umask=0o077)
 
     @contextlib.contextmanager
     def _deferring_signals(self) -> Iterator[None]:
