@@ -17,7 +17,7 @@ from foreign_server import ForeignServer
 from journeys import healthy, succeed
 from mailserver.sites import FOR_OFFICE, INSTALL, OFFICE, PASSWORD
 from mirrored import task
-from restoring import DIRECTORY, documented, erase_mail_disk, extract, install_fresh, save
+from restoring import ARCHIVE, DIRECTORY, documented, erase_mail_disk, extract, install_fresh, save
 from waiting import wait_for
 from whole_sites import sh, site, subjects, succeeds, wait_for_pair, words
 
@@ -26,6 +26,7 @@ pytestmark = pytest.mark.release
 ANNA, BERT = "anna@office.example", "bert@office.example"
 DUMPS = f"{DIRECTORY}/var/backups/mailha/dumps"
 NEW_ADDRESS = "198.51.100.101"
+PRIVATE, DISK = "/var/lib/private/webmail/users", "/var/lib/mailha-disk"
 
 POP3 = ("dovecot-pop3d", "fetchmail")
 WITH_POP3 = dataclasses.replace(
@@ -38,6 +39,9 @@ postconf -e 'relayhost=[{OUTSIDE}]'; postfix reload
 mariadb -e "GRANT ALL ON webmail.* TO webmail@localhost IDENTIFIED BY 'secret'"
 echo '* * * * * root /usr/sbin/mailha here 2>/dev/null && touch /run/job' >/etc/cron.d/job
 install -d -o vmail /var/log/office
+install -d -m 700 /var/lib/private /root/.config; install -D /etc/hostname {PRIVATE}
+install -D /bin/true /root/.config/job/run
+echo '@yearly root /root/.config/job/run' >/etc/cron.d/own
 nft 'table inet office {{ chain input {{
     type filter hook input priority 0; tcp dport 389 iif eth0 drop; }}; }}'
 """
@@ -105,6 +109,22 @@ def restore_until_the_dumps(lab):
 
 def has_contacts(lab, node, name):
     return sh(lab, node, CONTACTS).split() == [name, name, name, "1"]
+
+
+def is_private(lab, file):
+    sh(lab, "alice", f"test -f {file}")
+    return not succeeds(lab, "alice", f"runuser -u nobody -- test -r {file}")
+
+
+def test_setup_closes_a_mail_disk_that_an_earlier_release_has_left_open(lab, archive):
+    assert is_private(lab, DISK + PRIVATE) and is_private(lab, ARCHIVE)
+    assert "site-readable" not in task(lab, "alice", "check").stdout
+    sh(lab, "alice", f"chmod 755 {DISK}/var/lib/private")
+    assert "site-readable" in task(lab, "bob", "check").stdout
+    server = sh(lab, "alice", "pgrep -x dovecot")
+    assert set_up_unattended(lab).returncode == 0
+    assert is_private(lab, DISK + PRIVATE) and sh(lab, "alice", "pgrep -x dovecot") == server
+    assert "site-readable" not in task(lab, "alice", "check").stdout
 
 
 def test_dump_that_cannot_be_loaded_brings_the_previous_data_back(lab, archive, fetchmail):
@@ -188,6 +208,7 @@ def test_fresh_machine_stays_isolated_next_to_the_pair(lab, archive, relay):
         "vmail",
         "admin",
     ]
+    assert is_private(lab, PRIVATE) and sh(lab, "alice", "stat -c %a /root/.config") == "700"
     assert succeeds(lab, "alice", "</dev/tcp/127.0.0.1/143")
     assert not succeeds(lab, "bob", "timeout 3 bash -c '</dev/tcp/alice/143'")
     assert not succeeds(lab, "alice", "pgrep -x cron || ls /etc/corosync/authkey")

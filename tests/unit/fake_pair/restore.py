@@ -34,6 +34,7 @@ def backup(directory, ignored=()):
         ignored=ignored,
         title="the backup",
         is_described=True,
+        is_readable_by_all=False,
         site=Contents(address="192.0.2.200"),
         dumps_to_load=lambda: ["mariadb"],
         newer_products=lambda machine: {},

@@ -167,6 +167,11 @@ def _plan(
         date, ignored = time.strftime("%F-%H%M%S"), sorted(set(saved.ignored))
         restore.record = RestoreRecord(saved.directory, saved.identity, ignored, date, dumps)
         notes = [*restore.plan(saved), *counters.plan(restore, saved)]
+    if saved.is_readable_by_all:
+        notes.append(
+            f"warning: all users can enter {saved.directory}, where files from a closed directory "
+            f"such as /root may be readable; run 'chmod 700 {saved.directory}'"
+        )
     if not saved.is_described:
         notes.append(
             "warning: the backup has no description, as with mailha 1.0 and 1.1, so its owners and "

@@ -9,10 +9,11 @@ import os
 import stat
 import time
 from pathlib import Path
-from typing import Collection, Iterator
+from typing import Any, Collection, Iterator
 
 from mailha.cluster import cib
 from mailha.common import errors
+from mailha.node import parents
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.catalog import PRODUCTS, mail_servers
@@ -23,7 +24,8 @@ from mailha.services import release
 from mailha.services.data import MARKER
 from mailha.site import backup, closed_ports
 from mailha.site.docker import engine
-from mailha.site.places import is_within, matches, read_text
+from mailha.site.places import is_within, matches, read_text, topmost
+from mailha.steps import skeleton
 from mailha.steps.state import MOVED
 from mailha.sync import generation
 from mailha.tasks import description
@@ -61,6 +63,13 @@ class ExtractedBackup:
                 remedy="extract the backup as root into a new directory, and name that directory",
             )
         if self.directory == "/" or not os.path.isfile(self.directory + description.CIB):
+            if os.path.isfile(f"{self.directory}/dumps/cib.xml"):
+                raise errors.Failed(
+                    f"the paths in {directory} have lost their leading directories, as they do "
+                    "with rsync without -R",
+                    remedy="add -R to the backup command. To use this copy, move each of the paths "
+                    f"in dumps/description.json back, such as dumps to {backup.DIRECTORY[1:]}",
+                )
             raise errors.Failed(
                 f"{directory} is not a whole backup of mailha: it lacks {description.CIB[1:]}",
                 remedy=f"name the directory that has the backup's etc and var, or {AGAIN}",
@@ -95,6 +104,19 @@ class ExtractedBackup:
         if self.facts.closed:
             return closed_ports.file_text(self.facts.closed)
         return read_text(self.files, closed_ports.FILE)
+
+    @property
+    def is_readable_by_all(self) -> bool:
+        """True if all users can enter it. tar creates parents such as root/ with mode 0755."""
+        return parents.is_reachable(f"{self.directory}/etc")
+
+    def closed_parents(self) -> list[Any]:
+        """Return Description.parents. For a backup of 1.2, only the extracted files can tell."""
+        # Where the backup lacks a parent, the umask has decided. That may have closed all of them.
+        if self.facts.parents or parents.is_closed(f"{self.directory}/var"):
+            return self.facts.parents
+        paths = topmost({*self.facts.points, *self.facts.paths} - {backup.DIRECTORY})
+        return skeleton.closed_parents(self.files, paths, shared=True)
 
     def has(self, path: str) -> bool:
         """Return True if the backup has a directory, and no link leads to it."""

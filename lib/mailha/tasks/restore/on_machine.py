@@ -165,6 +165,7 @@ class MachineRestore(Restore):
             changed = [name for name in before if now.get(name, before[name]) != before[name]]
             pairs = ["0:0", *(f"{before[name]}:{now[name]}" for name in changed)]
             owners.append(f"--{kind}map={','.join(pairs)}")
+        failures = skeleton.create(machine, saved.closed_parents())
         configuration.copy_from_backup(machine, saved.directory, site, owners)
         # To setup, that directory would mean that this machine has been a standby.
         node.run(
@@ -173,6 +174,7 @@ class MachineRestore(Restore):
         # The passwords and /etc/hosts come as from a peer, even if that had this machine's name.
         export = {**json.loads(accounts.snapshot(saved.files, site)), "node": "", "keys": {}}
         warnings = accounts.receive(machine, site, json.dumps(export))
+        warnings += [f"warning: cannot close {failure}" for failure in failures]
         node.remove(accounts.FILE, accounts.BASE)
         if node.exists(programs.TRUSTED_TABLE):  # any host with a node's old address could relay
             node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
