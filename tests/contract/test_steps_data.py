@@ -233,7 +233,7 @@ def test_change_by_a_rehearsal_is_discarded_although_size_and_time_match(machine
 
 def readers(host, file):
     """Return the users who can read a file."""
-    script = 'for user in anna bert nobody; do ! runuser -u $user -- cat "$1" >&2 || echo $user; done'
+    script = 'for user in anna bert nobody; do ! runuser -u $user cat "$1" >&2 || echo $user; done'
     return host.sh(script, file).split()
 
 
@@ -261,8 +261,8 @@ def with_private_data(machines):
         host.sh("useradd -u 2001 anna; useradd -u 2002 bert")
     for directory in PRIVATE:
         alice.write(f"{directory}/file")
-    alice.sh("chmod 700 /root /var/lib/private; chown anna: /opt/of-anna; chgrp bert /opt/of-group\n"
-             "chmod 750 /opt/of-anna /opt/of-group")
+    alice.sh("chmod 700 /root /var/lib/private; chown anna: /opt/of-anna\n"
+             "chgrp bert /opt/of-group; chmod 750 /opt/of-anna /opt/of-group")
     deny_bert(alice.path("/opt/with-acl"))
     assert all_readers(alice) == PRIVATE
     pair = formatted(machines, list(PRIVATE))
