@@ -14,8 +14,8 @@ from mailha.node.machine import Machine
 from mailha.services import synchronous
 
 
-@pytest.mark.parametrize("flagged", [False, True])
-def test_recent_messages_survive_power_loss(tmp_path: Path, flagged: bool) -> None:
+@pytest.mark.parametrize("flagged", ["never", "at the start", "before a restore"])
+def test_recent_messages_survive_power_loss(tmp_path: Path, flagged: str) -> None:
     disk, after, place = tmp_path / "disk", tmp_path / "after", tmp_path / "mnt"
     place.mkdir()
     disk.touch()
@@ -27,8 +27,14 @@ def test_recent_messages_survive_power_loss(tmp_path: Path, flagged: bool) -> No
         for number in range(200):
             attachments.path(number).parent.mkdir(parents=True, exist_ok=True)
         subprocess.run(["sync", "-f", place], check=True)
-        if flagged:
-            assert synchronous.enable(Machine(), str(place / "attachments"), 2, 60)
+        top = str(place / "attachments")
+        if flagged == "before a restore":  # which keeps only the top directory
+            subprocess.run(["chattr", "+S", top], check=True)
+        assert not synchronous.is_enabled(Machine(), top, 2, 60)
+        if flagged != "never":
+            assert not synchronous.enable(Machine(), f"{top}/missing", 2, 60)
+            assert synchronous.enable(Machine(), top, 2, 60)
+            assert synchronous.is_enabled(Machine(), top, 2, 60)
         for number in range(20):
             attachments.store(number, b"%d" % number * 5000)
         # The copy has only the data that has reached the disk, as after a power loss.
@@ -42,4 +48,4 @@ def test_recent_messages_survive_power_loss(tmp_path: Path, flagged: bool) -> No
                  and attachments.fetch(number) == b"%d" % number * 5000]
     finally:
         subprocess.run(["umount", place], check=True)
-    assert len(whole) == (20 if flagged else 0)
+    assert len(whole) == (0 if flagged == "never" else 20)

@@ -72,7 +72,7 @@ class Node:
         machine.files.directories |= {"/run/kopano", "/var/run/kopano"}
         self.install(version)
         machine.children.answer(["install"], function=self._make_run_directory)
-        machine.children.answer(["lsattr"], stdout=b"--S---------e------- /attachments/.\n")
+        machine.children.answer(["find"], stdout=b"--S---------e------- /attachments/.\n")
         self.answer_cib("crm_two_devices.xml")
         for name, text in (configurations or configuration_files(str(data))).items():
             machine.files.put(f"/etc/kopano/{name}.cfg", text.encode())

@@ -11,46 +11,33 @@ from kopano_node import Node
 
 from mailha.node.commands import ChildResult
 
-UNSYNCED, SYNCED = b"--------------e------- /x/.\n", b"--S---------e------- /x/.\n"
+SYNCED = b"--S---------e------- /x/.\n"
+UNSYNCED = SYNCED + b"--------------e------- /x/./1/2\n"
 
 
 @pytest.fixture
 def unsynced(node: Node) -> Node:
-    """Return a node whose attachments are written asynchronously, as Kopano does by default."""
+    """Return a node on which a restore has moved in a directory without the flag."""
     def chattr(ran: Ran) -> ChildResult:
-        assert ran.argv == ["chattr", "+S", f"{node.data}/attachments/."]
-        node.machine.children.answer(["lsattr"], stdout=SYNCED)
+        node.machine.children.answer(["find"], stdout=SYNCED)
         return ChildResult(0)
 
-    node.machine.children.answer(["lsattr"], stdout=UNSYNCED)
-    node.machine.children.answer(["find"])
-    node.machine.children.answer(["chattr"], function=chattr)
+    node.machine.children.answer(["find"], stdout=UNSYNCED)
+    node.machine.children.answer(["xargs", "-0", "chattr", "+S"], function=chattr)
     return node
 
 
 def walks(node: Node) -> List[Ran]:
-    return [ran for ran in node.machine.children.ran if ran.argv[0] == "find"]
+    return [ran for ran in node.machine.children.ran if "chattr" in ran.argv]
 
 
-def test_interrupted_walk_is_repeated(unsynced: Node) -> None:
-    unsynced.machine.children.answer(["find"], takes=1e6)
-    unsynced.started()
-    unsynced.stops()
-    unsynced.machine.children.answer(["find"])
-    unsynced.started()
-    assert len(walks(unsynced)) == 2
-
-
-def test_start_sets_the_sync_flag_once(unsynced: Node) -> None:
+def test_start_sets_only_the_missing_flags(unsynced: Node) -> None:
     """Kopano acknowledges messages before it has synced their text (measured on 8.7.25)."""
     answer = unsynced.start()
     assert answer.code == 0 and "power loss" not in answer.log
-    walk, = walks(unsynced)
-    assert walk.argv == ["find", f"{unsynced.data}/attachments/.", "-mindepth", "1",
-                         "-maxdepth", "2", "-type", "d", "-exec", "chattr", "+S", "{}", "+"]
     unsynced.stops()
     unsynced.started()
-    assert len(walks(unsynced)) == 1, "the flag persists"
+    assert [walk.stdin for walk in walks(unsynced)] == [b"/x/./1/2"]
 
 
 @pytest.mark.parametrize("storage, version, flagged", [
@@ -68,11 +55,11 @@ def test_flag_is_set_only_for_file_storage(
 def test_directory_created_at_first_start_gets_the_flag(unsynced: Node) -> None:
     answers = [ChildResult(0, UNSYNCED)]
 
-    def lsattr(ran: Ran) -> ChildResult:
+    def find(ran: Ran) -> ChildResult:
         return answers.pop() if unsynced.alive() else ChildResult(
-            1, b"", b"lsattr: No such file or directory while trying to stat /x/.\n")
+            1, b"", b"find: '/x/.': No such file or directory\n")
 
-    unsynced.machine.children.answer(["lsattr"], function=lsattr)
+    unsynced.machine.children.answer(["find"], function=find)
     unsynced.started()
     assert len(walks(unsynced)) == 1 and not answers
 
@@ -92,7 +79,8 @@ def test_start_succeeds_if_the_flag_cannot_be_set(unsynced: Node, trouble: str) 
     elif trouble == "dead disk":
         unsynced.machine.children.answer(["find"], takes=1e6)
     else:
-        unsynced.machine.children.answer(["find"], code=1, stderr=b"find: 'chattr': No such file\n")
+        unsynced.machine.children.answer(["find"], code=1,
+                                         stderr=b"find: 'lsattr': No such file or directory\n")
     answer = unsynced.start()
     assert answer.code == 0 and answer.seconds < 60
     assert answer.log.count("a power loss can empty recent messages") == 1
@@ -103,5 +91,5 @@ def test_validate_all_only_reports(unsynced: Node) -> None:
     answer = unsynced.call("validate-all", level=10)
     assert answer.code == 0 and "a power loss can empty recent messages" in answer.log
     assert not walks(unsynced)
-    unsynced.machine.children.answer(["lsattr"], stdout=SYNCED)
+    unsynced.machine.children.answer(["find"], stdout=SYNCED)
     assert "power loss" not in unsynced.call("validate-all", level=10).log

@@ -29,34 +29,30 @@ def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
 
     Raises errors.Failed if synchronous writes cannot be enabled.
     """
+    deadline = machine.clock.monotonic() + timeout
     mount = paths.locate(machine, path, timeout / 4).mount
     if _is_synchronous_mount(mount):
         return True
     if mount.fstype not in _INHERITING_FILE_SYSTEMS:
         raise _not_synchronous(path, levels, f"{mount.fstype} does not support chattr +S")
     try:
-        flags = _flags(machine, path, timeout / 4)
-        if flags is None:
+        lacking = _without_flag(machine, path, levels, timeout / 2)
+        if lacking is None:
             return False
-        if "S" not in flags:
-            # The path may be a symbolic link, which chattr does not follow unless "/." is added.
-            machine.children.run(["find", f"{path}/.", "-mindepth", "1", "-maxdepth", str(levels),
-                                  "-type", "d", "-exec", "chattr", "+S", "{}", "+"],
-                                 timeout=timeout / 2)
-            # The top directory comes last. Its flag means that all subdirectories have the flag, so
-            # an interrupted run is repeated.
-            machine.children.run(["chattr", "+S", f"{path}/."], timeout=timeout / 4)
+        if lacking:
+            machine.children.run(["xargs", "-0", "chattr", "+S"], stdin=b"\0".join(lacking),
+                                 timeout=deadline - machine.clock.monotonic())
     except ChildFailed as error:
         raise _not_synchronous(path, levels, error.reason) from None
     return True
 
 
-def is_enabled(machine: Machine, path: str, timeout: float) -> bool:
+def is_enabled(machine: Machine, path: str, levels: int, timeout: float) -> bool:
     """Return True if new files are written synchronously, or if that is unknown."""
     try:
         if _is_synchronous_mount(paths.locate(machine, path, timeout).mount):
             return True
-        return "S" in (_flags(machine, path, timeout) or "S")
+        return not _without_flag(machine, path, levels, timeout)
     except (ChildFailed, paths.DiskTimedOut):
         return True
 
@@ -67,15 +63,23 @@ def _is_synchronous_mount(mount: mounts.Mount) -> bool:
         or mount.fstype.startswith("nfs")
 
 
-def _flags(machine: Machine, path: str, timeout: float) -> str | None:
-    """Return the lsattr(1) flags of a directory, or None if it does not exist."""
+def _without_flag(machine: Machine, path: str, levels: int, timeout: float) -> list[bytes] | None:
+    """Return the directories that lack the flag, or None if the top one does not exist.
+
+    The flag of a directory says nothing about those below it: a restore moves them in.
+    """
+    # The path may be a symbolic link, which is not followed unless "/." is added. A name with a
+    # newline would forge a line of the output.
+    command = ["find", f"{path}/.", "-maxdepth", str(levels), "-name", "*\n*", "-prune", "-o",
+               "-type", "d", "-exec", "lsattr", "-d", "{}", "+"]
     try:
-        finished = machine.children.run(["lsattr", "-d", f"{path}/."], timeout=timeout)
+        output = machine.children.run(command, timeout=timeout).stdout
     except ChildFailed as error:
-        if b"No such file or directory" in error.stderr:
+        if b"/.': No such file or directory" in error.stderr:
             return None
         raise
-    return finished.stdout.decode("utf-8", "replace").partition(" ")[0]
+    lines = (line.partition(b" ") for line in output.split(b"\n") if line)
+    return [directory for flags, _, directory in lines if b"S" not in flags]
 
 
 def _not_synchronous(path: str, levels: int, reason: str) -> errors.Failed:

@@ -10,6 +10,7 @@ from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node import paths
 from mailha.node.machine import Machine
+from mailha.products.kopano import files
 from mailha.products.kopano.configuration import ServiceConfiguration
 from mailha.products.kopano.group import configurations, installed_version, service
 from mailha.services import synchronous
@@ -33,7 +34,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         yield from validation.findings()
         loaded = validation.configurations
         for path in loaded["server"].data_paths if "server" in loaded else ():
-            if not synchronous.is_enabled(machine, path, disk_timeout(call)):
+            if not synchronous.is_enabled(machine, path, files.ATTACHMENT_LEVELS, disk_timeout(call)):
                 call.log.warning(f"a power loss can empty recent messages: {path} is not written "
                                  "synchronously; the next start of the resource fixes that")
     except errors.MailhaError as error:
