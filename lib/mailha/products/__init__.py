@@ -5,4 +5,5 @@ product   what the mailha commands need to know about a product
 catalog   the list of all products
 counters  the counters of a mail store, which a restore must not turn back
 programs  the table of programs that need only configuration changes
+dumps     how each database is dumped and loaded; database_servers finds the server that is meant
 """

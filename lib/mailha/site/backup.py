@@ -18,7 +18,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
-from mailha.products.dumps import DUMPS, kind_of
+from mailha.products.dumps import DUMPS, dump_script, kind_of
 from mailha.services import contents
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
 from mailha.site import addresses
@@ -207,9 +207,14 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
     for dump in DUMPS:
         names = [unit.removesuffix(".service") for unit in sorted(units)
                  if any(fnmatch(unit, pattern) for pattern in dump.units)]
-        if not names and any(resource.type in dump.agents for resource in members):
-            names = [dump.name]
-        result += [DatabaseDump(name, f"{DIRECTORY}/{name}.{dump.suffix}", dump.script)
+        others = []
+        for resource in members:
+            if not names and resource.type in dump.agents:
+                names = [dump.name]
+                others = ["pacemaker.service",
+                          f"{resource.value('unit').removesuffix('.service')}.service"]
+        result += [DatabaseDump(name, f"{DIRECTORY}/{name}.{dump.suffix}",
+                                dump_script(machine, dump, f"{name}.service", others))
                    for name in names]
     return result
 

@@ -22,7 +22,8 @@ CYRUS = Program(
 )
 
 REDIS_CLIENT = """\
-config=$(ls -U ${instance:+/etc/redis/redis-$instance.conf /etc/valkey/valkey-$instance.conf} \\
+config=$(ls -U ${own_config-} \\
+    ${instance:+/etc/redis/redis-$instance.conf /etc/valkey/valkey-$instance.conf} \\
     /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null | head -n 1)
 setting() { sed -n "s/^$1  *//p" "${config:-/dev/null}" | tail -n 1 | tr -d '"\\r'; }
 password=$(setting requirepass); socket=$(setting unixsocket); port=$(setting port)
@@ -31,7 +32,7 @@ client="$(command -v redis-cli || command -v valkey-cli || echo false) -p ${port
 [ -z "$socket" ] || client="$client -s $socket"
 """
 """The first lines of a Redis script. They set $config to the configuration file, and $client to the
-command that talks to the server.
+command that talks to the server. $own_config may name the file that the unit uses.
 """
 
 REDIS = Program(
