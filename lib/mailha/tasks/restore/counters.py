@@ -19,6 +19,7 @@ from mailha.products import counters, dumps
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
 from mailha.products.counters import FolderCounters
 from mailha.products.cyrus import index as cyrus
+from mailha.products.database_servers import PACEMAKER
 from mailha.products.dovecot import counters as dovecot
 from mailha.products.kopano import counters as kopano
 from mailha.products.kopano.product import PRODUCT as KOPANO
@@ -64,11 +65,15 @@ def steps_before_stop(restore: Restore, saved: ExtractedBackup) -> list[Step]:
 
     def ask_kopano() -> None:
         name = _kopano_database(saved)
+        kind = dumps.kind_of(name)
+        assert kind is not None
+        client = kind._replace(script=dumps.QUERY_RUNNING_MARIADB)
         variables = [f"HOME={os.path.expanduser('~root')}", f"instance={name.partition('@')[2]}"]
-        command = ["env", *variables, *shell(dumps.QUERY_RUNNING_MARIADB)]
         with contextlib.suppress(errors.Failed):  # a damaged database may be why it is restored
+            script = dumps.dump_script(restore.machine, client, f"{name}.service", [PACEMAKER])
             query = _kopano_store(restore, saved).sql(kopano.QUERY)
-            restore.record.counters = kopano.parse(restore.node.run(command, stdin=query))
+            output = restore.node.run(["env", *variables, *shell(script)], stdin=query)
+            restore.record.counters = kopano.parse(output)
 
     if not _kopano_database(saved):
         return []
@@ -173,7 +178,7 @@ def _raise_kopano(restore: Restore, saved: ExtractedBackup) -> str:
     name, seen = _kopano_database(saved), dict(restore.record.counters)
     try:
         store = _kopano_store(restore, saved)
-        command = databases.as_owner(restore, name, dumps.QUERY_STOPPED_MARIADB)
+        command = databases.as_owner(restore, saved, name, dumps.QUERY_STOPPED_MARIADB)
         output = restore.node.run(command, stdin=store.sql(kopano.QUERY), timeout=COPY_TIMEOUT)
         next_file = kopano.highest_file_number(store.attachments) + 1
         seen[kopano.FILE_NUMBERS] = max(next_file, seen.get(kopano.FILE_NUMBERS, 0))

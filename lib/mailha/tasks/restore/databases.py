@@ -8,7 +8,7 @@ import os
 from mailha.common import errors
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed, shell
-from mailha.products.dumps import kind_of
+from mailha.products.dumps import kind_of, load_variables
 from mailha.site.places import is_within
 from mailha.tasks.restore.extracted import OF_DISK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore
@@ -16,28 +16,29 @@ from mailha.tasks.restore.record import DataPlace, Restore
 _WITH_INPUT = 'file=$1; shift; exec "$@" <"$file"'
 
 
-def load(restore: Restore, saved: ExtractedBackup, name: str) -> None:
-    """Replace a database's restored files, which were copied while it ran, with its dump."""
+def load(restore: Restore, saved: ExtractedBackup, name: str) -> str:
+    """Replace the files of a database, which was running, with its dump. Return warnings."""
     kind = kind_of(name)
     assert kind is not None
     try:
-        command = as_owner(restore, name, kind.load)
-        restore.node.script(_WITH_INPUT, saved.dump_file(name), *command, timeout=COPY_TIMEOUT)
+        command, file = as_owner(restore, saved, name, kind.load), saved.dump_file(name)
+        output = restore.node.script(_WITH_INPUT, file, *command, timeout=COPY_TIMEOUT)
     except CommandFailed as error:
         raise errors.Failed(
             f"cannot load the dump of {name} {error.reason}",
             remedy=f"fix that; or restore with --ignore {name}, and load the dump yourself",
         ) from None
+    return "\n".join(line for line in output.splitlines() if line.startswith("warning: "))
 
 
-def as_owner(restore: Restore, name: str, script: str) -> list[str]:
+def as_owner(restore: Restore, saved: ExtractedBackup, name: str, script: str) -> list[str]:
     """Return the command that runs a script as Dump.load runs.
 
     Raises CommandFailed unless all files of the database have come from the backup.
     """
     node, kind = restore.node, kind_of(name)
     assert kind is not None
-    variables = [f"name={name}", f"instance={name.partition('@')[2]}"]
+    variables = load_variables(restore.machine, kind, name, saved.dump_file(name))
     found = node.run(["env", *variables, *shell(kind.locate)]).splitlines()
     directories = list(dict.fromkeys(os.path.realpath(path) for path in found))
     for directory in directories or ["its directory"]:
