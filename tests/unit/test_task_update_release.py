@@ -14,10 +14,13 @@ from fake_pair.releases import NEW_UNIT, offer_next_release
 from mailha.check.needs.facts import NeedsFacts
 from mailha.check.needs.interfaces import ABSENT, UP, InterfaceFacts
 from mailha.cluster.update_labels import KNOWN_USERS, RELEASE_PIN
+from mailha.node import space
+from mailha.node.commands import ChildResult
 from mailha.pair.node import shell
 from mailha.services import contents
 from mailha.site import watch_settings
 from mailha.tasks.preflight import INTERPRETER
+from mailha.tasks.update import release_dump
 from mailha.tasks.update.release_checks import LIST_MIGRATIONS
 from mailha.tasks.update.steps import pause_file
 
@@ -53,7 +56,7 @@ def assert_upgraded(pair):
         assert machine.soft_bounce == "no" and machine.read(KNOWN_USERS) is None
     assert pair.bob.conversions == {"mariadb", "roundcube"} and not pair.alice.conversions
     assert pair.bob.apt.roles["roundcube-core"] == "active"
-    assert not pair.alice.is_active(NEW_UNIT)
+    assert not pair.alice.is_active(NEW_UNIT) and pair.alice.read(release_dump.FILE) == "dump"
 
 
 def test_interrupted_first_stage_is_continued_and_never_switches_over():
@@ -96,6 +99,20 @@ def test_killed_mariadb_is_recovered_by_its_old_release():
     pair.alice.stops_cleanly = True
     run(pair, "bob", 0)
     assert_upgraded(pair)
+
+
+@pytest.mark.parametrize("size, text", [(900, "would fill the disk"), (5, "Lost connection")])
+def test_failed_dump_leaves_no_file_and_does_not_move_the_site(monkeypatch, size, text):
+    def dump(ran):
+        assert "--fsize=900" in ran.argv
+        pair.alice.write(ran.environment["file"].removeprefix(pair.alice.root), "x" * size)
+        return ChildResult(2, stderr=b"Lost connection")
+
+    pair = half_upgraded()
+    pair.alice.children.answer(["prlimit"], function=dump)
+    monkeypatch.setattr(space, "measure", lambda *arguments: [space.Space("/", 0, 1000, 0, 0, 0)])
+    assert text in run(pair, "bob", 1) and pair.cluster.active == "alice"
+    assert pair.alice.files.names(release_dump.DIRECTORY) == []
 
 
 def test_failed_start_does_not_return_to_the_old_release():

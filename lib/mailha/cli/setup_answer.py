@@ -55,6 +55,7 @@ MODULES = {
     "program_settings": "mailha.tasks.setup.steps.program_settings",
     "queue_mounts": "mailha.steps.queue_mounts",
     "release": "mailha.tasks.update.release_checks",
+    "release_dump": "mailha.tasks.update.release_dump",
     "renumbering": "mailha.steps.renumbering",
     "replace": "mailha.tasks.replace.plan",
     "returning": "mailha.tasks.setup.steps.returning",

@@ -35,6 +35,7 @@ handshake           the banner and the certificate of one port
 observation         the listeners, banners and certificates of a running site
 messages            the site's stored and queued messages
 backup              the paths and databases to back up
+dumping             the size limit of a database's dump
 backup_programs     the targets and exit codes of tar, restic and others
 backup_target       warns of a backup onto the mail disk, or into itself
 history             the last failover, drill and backup, and when the node last served

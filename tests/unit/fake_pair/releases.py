@@ -11,7 +11,7 @@ from mailha.tasks.update import release_checks, release_steps
 
 NEW_UNIT = "php8.4-fpm.service"
 
-run_unchanged("release.test_syntax", "release.modified")
+run_unchanged("release.test_syntax", "release.modified", "release_dump.save")
 
 
 def offer_next_release(pair):
@@ -22,7 +22,6 @@ def offer_next_release(pair):
         machine.write(f"{DPKG}/status", "\n")
         machine.children.answer(["corosync-quorumtool"], stdout=b"Total votes: 2\nQuorum: 1\n")
         machine.children.answer(["mailha", "accept-version"])
-        machine.children.answer(["env", "HOME=/root", f"file={release_steps.DUMP}"])
         machine.functions["messages.count"] = lambda machine, **arguments: {"anna": 5}
         machine.apt.installed = {**old, "mailha": "1.2.0", "php8.2-fpm": "8.2"}
         machine.apt.offered = {**new, "mailha": "1.2.0"}
@@ -69,6 +68,11 @@ def set_soft_bounce(machine, command):
 def last_event_of_mariadb(machine, command):
     is_clean = machine.stops_cleanly and not machine.pair.cluster.places("mysqld")
     return release_steps.STOPPED_CLEANLY if is_clean else ""
+
+
+@program("prlimit")
+def dump(machine, command):
+    machine.write(command.environment["file"].removeprefix(machine.root), "dump")
 
 
 @program("mariadb-upgrade")

@@ -24,16 +24,15 @@ import shlex
 import signal
 import subprocess
 from types import FrameType
-from typing import Any, Callable, Iterator, NamedTuple, Sequence
+from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.cluster import cib, constraints, pacemaker
 from mailha.cluster.pacemaker import Status
 from mailha.common import errors
-from mailha.node import mounts, space
-from mailha.node.commands import ENVIRONMENT, describe_exit
+from mailha.node import mounts
+from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
-from mailha.pair.node import shell
-from mailha.site import backup
+from mailha.site import backup, dumping
 from mailha.site.backup import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
 from mailha.steps.transitions import SERVING_TIMEOUT
@@ -60,9 +59,6 @@ KILL_AFTER = 3
 
 It must be less than the 5 s for which the site-mounts agent waits before it kills this process.
 """
-
-MIN_FREE_BYTES = 2 << 30
-"""The space that a dump must leave free, in bytes, capped at a tenth of the file system."""
 
 SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT)
 
@@ -247,43 +243,25 @@ class Backup:
         )
 
     def _dump(self, database: DatabaseDump) -> None:
-        """Dump one database. A file size limit keeps the dump from filling the disk."""
+        """Dump one database."""
+
+        def run(command: Sequence[str], environment: Mapping[str, str]) -> ChildResult:
+            with open(os.memfd_create("output"), "w+b") as output:
+                code = self._run_in_scope(
+                    command,
+                    env=environment,
+                    cwd="/",
+                    umask=0o077,
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                )
+                output.seek(0)
+                return ChildResult(code, stderr=output.read())
+
         self._say(f"{self._plan.node}: dump {database.name}")
-        [disk] = space.measure(self._machine, [DIRECTORY], QUERY_TIMEOUT)
-        reserve = min(MIN_FREE_BYTES, (disk.used + disk.free) // 10)
-        max_bytes = max(0, disk.free - reserve)
-        command = ["prlimit", "--core=0", f"--fsize={max_bytes}", *shell(database.script)]
-        file = self._machine.root + database.file
-        environment = {
-            **ENVIRONMENT,
-            "HOME": os.path.expanduser("~root"),
-            "file": file,
-            "instance": database.name.partition("@")[2],
-        }
-        with open(os.memfd_create("output"), "w+b") as output:
-            code = self._run_in_scope(
-                command,
-                env=environment,
-                cwd="/",
-                umask=0o077,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-            )
-            output.seek(0)
-            lines = output.read().decode("utf-8", "replace").strip().splitlines()
-        if not max_bytes or os.path.exists(file) and os.path.getsize(file) >= max_bytes:
-            raise errors.Failed(
-                f"the dump of {database.name} would fill the disk that holds {DIRECTORY}, which "
-                f"has {space.format_size(disk.free)} free, so no backup was made",
-                remedy=f"make {os.path.dirname(DIRECTORY)} a symlink to a larger local disk",
-            )
-        if code:
-            raise errors.Failed(
-                f"the dump of {database.name} failed, so no backup was made: "
-                f"{' '.join(lines[-3:]) or f'it {describe_exit(code)}'}",
-                remedy=f"fix the cause, or use --no-dump {database.name}",
-            )
+        remedy = f"fix the cause, or use --no-dump {database.name}"
+        dumping.dump(self._machine, database, run, "no backup was made", remedy)
 
     def _stop_services(self) -> None:
         """Ban the services from all nodes, and wait until they have stopped."""

@@ -14,8 +14,6 @@ from mailha.findings import catalog
 from mailha.flow import delivery
 from mailha.flow.result import MESSAGE, OK
 from mailha.node.machine import Machine
-from mailha.pair.node import shell
-from mailha.products.dumps import DUMPS
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, flush_request
 from mailha.site import messages, model
@@ -25,7 +23,7 @@ from mailha.steps.placement import MailPlacement
 from mailha.steps.roles import ClusterStep
 from mailha.steps.switchover import CONFIG_SYNC
 from mailha.tasks.extension import plan_extension
-from mailha.tasks.update import release_checks
+from mailha.tasks.update import release_checks, release_dump
 from mailha.tasks.update.release_checks import TIMEOUT
 from mailha.tasks.update.release_plan import ReleasePlan
 
@@ -33,8 +31,6 @@ MAX_STOP = 900
 """Guarantee: if the task dies in the switchover, the site starts again after so many seconds."""
 
 STOP = f"{RELEASE_PIN}-stop"
-DUMP_DIRECTORY = "/var/backups/mailha/before-release"
-DUMP = f"{DUMP_DIRECTORY}/mariadb.sql"
 ROUNDCUBE = "/usr/share/roundcube"
 
 STOPPED_CLEANLY = "7ad2d189f7e94e70a38c781354912448"
@@ -102,16 +98,15 @@ class GuardNewUnits(ReleaseStep):
 class DumpMariadb(ReleaseStep):
     """Save MariaDB's data in a form that the old release can read."""
 
-    title = f"dump MariaDB to {DUMP_DIRECTORY} on {{second}}"
+    title = f"dump MariaDB to {release_dump.DIRECTORY} on {{second}}"
 
     def apply(self) -> None:
         """Dump it. With innodb_fast_shutdown=2, even an orderly stop would be like a crash."""
         node = self._second.node
-        [dump] = [dump for dump in DUMPS if dump.name == "mariadb"]
-        node.make_directory(DUMP_DIRECTORY, 0o700)
-        as_root = ["env", "HOME=/root"]  # for .my.cnf
-        node.run([*as_root, f"file={DUMP}", "instance=", *shell(dump.script)], timeout=apt.TIMEOUT)
-        node.run([*as_root, "mariadb", "--execute", "SET GLOBAL innodb_fast_shutdown = 1"])
+        socket = node.call(release_dump.save, timeout=apt.TIMEOUT + TIMEOUT)
+        client = ["env", "HOME=/root", "mariadb"]  # HOME is for .my.cnf
+        statement = "SET GLOBAL innodb_fast_shutdown = 1"
+        node.run([*client, "--execute", statement, "--host=localhost", f"--socket={socket}"])
 
 
 class RecordUsers(ReleaseStep):

@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The dump of MariaDB from before a new release."""
+
+from __future__ import annotations
+
+import os
+import signal
+from typing import Mapping, Sequence
+
+from mailha.node.commands import ChildResult
+from mailha.node.machine import Machine
+from mailha.pair.calls import remote
+from mailha.pair.node import local
+from mailha.products import database_servers
+from mailha.products.dumps import dump_script, kind_of, origin_file
+from mailha.products.mariadb.agent import SERVICE
+from mailha.site import dumping
+from mailha.site.backup import DatabaseDump
+from mailha.steps import apt
+
+DIRECTORY = "/var/backups/mailha/before-release"
+FILE = f"{DIRECTORY}/mariadb.sql"
+
+
+@remote("release_dump.save")
+def save(machine: Machine) -> str:
+    """Write FILE, and return the socket of the server. Raises errors.Failed."""
+
+    def run(command: Sequence[str], environment: Mapping[str, str]) -> ChildResult:
+        return machine.children.run(
+            command, environment=environment, timeout=apt.TIMEOUT, accept=range(-signal.NSIG, 256)
+        )
+
+    kind, node = kind_of(SERVICE.name), local(machine)
+    assert kind is not None
+    node.make_directory(DIRECTORY, 0o700)
+    # After a power cut, half a dump must not have the name of a whole one.
+    script = dump_script(machine, kind, SERVICE.unit)
+    partial = DatabaseDump(kind.name, f"{DIRECTORY}/mariadb.partial", script)
+    machine.files.remove(FILE)
+    umask = os.umask(0o077)
+    try:
+        dumping.dump(machine, partial, run, "the site was not moved", "see MariaDB's journal")
+    finally:
+        os.umask(umask)
+        machine.files.remove(origin_file(partial.file))
+    node.run(["sync", partial.file])
+    node.run(["mv", partial.file, FILE])
+    return database_servers.running(machine, kind.programs, [SERVICE.unit]).socket
