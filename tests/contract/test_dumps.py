@@ -153,7 +153,7 @@ def test_postgresql_on_another_port_is_saved_and_restored(sh):
     sh(f"""{functions}
         pg_createcluster --port 5440 $version own -- --no-sync; control start
         sql 'CREATE TABLE saved ()'; dump bm-postgresql; sql 'DROP TABLE saved'; control stop
-        load bm-postgresql; control start; sql 'TABLE saved'""")
+        load bm-postgresql; control start; sql 'TABLE saved'; dump bm-postgresql""")
 
 
 def test_redis_with_another_configuration_is_saved_and_restored(sh):
@@ -170,4 +170,4 @@ def test_redis_with_another_configuration_is_saved_and_restored(sh):
     sh(f"echo /var/lib/redis >{DUMPS}/redis-server.origin")
     assert "is of the server in /var/lib/redis" in sh("refused load redis-server")
     sh(f"mv /root/redis-server.origin {DUMPS}; load redis-server")
-    assert sh(f"{cli}; {start}; $cli get name") == "saved"
+    assert sh(f"{cli}; {start}; dump redis-server >&2; $cli get name") == "saved"

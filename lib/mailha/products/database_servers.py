@@ -16,6 +16,8 @@ from typing import Collection, NamedTuple, Sequence
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
 
+PACEMAKER = "pacemaker.service"
+
 _UNIT_DIRECTORIES = (
     "/etc/systemd/system",
     "/usr/local/lib/systemd/system",
@@ -72,13 +74,20 @@ def running(machine: Machine, programs: Collection[str], units: Collection[str])
 def _may_belong_to(process: Process, units: Collection[str]) -> bool:
     """Return False if systemd has the process elsewhere: any user can start such a program."""
     groups = process.cgroup().strip("/").split("/")
-    return not groups[0].endswith(".slice") or any(group in units for group in groups)
+    if not groups[0].endswith(".slice"):
+        return True
+    if PACEMAKER in units and re.match(r"user\.slice/user-\d{1,3}\.slice/", "/".join(groups)):
+        return True  # an agent has used su, which opens a session for the system account
+    services = [group for group in groups if not group.endswith(".slice")]
+    return any(service in units for service in services[:1])
 
 
 def configured_command(machine: Machine, unit: str) -> str:
     """Return the command with which a unit would start its server, as far as that is known."""
     command, variables, files = "", {}, []
-    text = re.sub(r"%[iI]", lambda _: unit.partition("@")[2].rpartition(".")[0], _read(machine, unit))
+    text = re.sub(
+        r"%[iI]", lambda _: unit.partition("@")[2].rpartition(".")[0], _read(machine, unit)
+    )
     for key, value in re.findall(r"(?m)^[ \t]*(\w+)[ \t]*=[ \t]*(.*)", text.replace("\\\n", " ")):
         if key == "ExecStart":
             command = value

@@ -123,7 +123,7 @@ databases() {    # prints the directory and the suffix of each local database
 tab=$(printf '\\t')
 """
 
-_REDIS = 'own_config=$options\n' + REDIS_CLIENT
+_REDIS = "own_config=$options\n" + REDIS_CLIENT
 
 DUMPS = (
     Dump(
@@ -156,8 +156,9 @@ databases() { ls -d -- */db.opt 2>/dev/null | grep -vE '^(mysql|sys|performance_
 saved=$(databases || :)
 for directory; do empty "$directory" ! -name '*.flag' ! -name '*_upgrade_info'; done
 if $server --version | grep -q MariaDB; then
-    "$(command -v mariadb-install-db || echo mysql_install_db)" $defaults $places --datadir="$PWD" \\
-        --skip-log-bin --skip-test-db --skip-name-resolve --auth-root-authentication-method=normal
+    "$(command -v mariadb-install-db || echo mysql_install_db)" $defaults $places \\
+        --datadir="$PWD" --skip-log-bin --skip-test-db --skip-name-resolve \\
+        --auth-root-authentication-method=normal
 else
     $server $places --initialize-insecure --datadir="$new" --skip-log-bin
     rm -f "$new"/*.pem; mv "$new"/* .
@@ -245,7 +246,7 @@ databases | cat -n | while IFS=$tab read -r number directory suffix; do
     part=.new/$((number)) is_readable=yes; touch $part
     slapcat $configuration -b "$suffix" >.new/files 2>/dev/null || is_readable=
     if ! has_most_entries $part .new/files; then
-        [ "$is_readable" ] || { echo "the dump lacks $suffix, whose files are damaged" >&2; exit 1; }
+        [ "$is_readable" ] || { echo "$suffix has no dump, and damaged files" >&2; exit 1; }
         echo "warning: the dump lacks the entries of $suffix, so its files are used." \\
             "They were copied while slapd was running: check the users"
         continue
@@ -266,7 +267,7 @@ rm -r "$new"
         r"(/\S+\.conf)(?!\S)",
         "rdb",
         _RUNNING
-        + 'own_socket=$socket\n'
+        + "own_socket=$socket\n"
         + _REDIS
         + """\
 case " $ports " in *" ${port:=6379} "*) ;; *) port=${ports%% *}; esac

@@ -18,6 +18,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
+from mailha.products.database_servers import PACEMAKER
 from mailha.products.dumps import DUMPS, dump_script, kind_of
 from mailha.services import contents
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
@@ -211,8 +212,7 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
         for resource in members:
             if not names and resource.type in dump.agents:
                 names = [dump.name]
-                others = ["pacemaker.service",
-                          f"{resource.value('unit').removesuffix('.service')}.service"]
+                others = [PACEMAKER, f"{resource.value('unit').removesuffix('.service')}.service"]
         result += [DatabaseDump(name, f"{DIRECTORY}/{name}.{dump.suffix}",
                                 dump_script(machine, dump, f"{name}.service", others))
                    for name in names]
