@@ -145,6 +145,25 @@ def test_soft_bounce_stays_until_the_users_are_found(function, answer, text):
     assert_upgraded(pair)
 
 
+@pytest.mark.parametrize(
+    "function, answer, text",
+    [
+        ("messages.count", {}, "Dovecot cannot list its users"),
+        ("messages.count", {"root": 0}, "the users that Dovecot lists have no messages"),
+        ("delivery.recipients", [], "no recipient is compared"),
+    ],
+)
+def test_comparison_without_input_is_reported_before_and_at_the_end(function, answer, text):
+    pair = half_upgraded()
+    assert "is compared" not in run(pair, "bob", 0, "update --release --dry-run")
+    pair.alice.functions[function] = lambda machine, **arguments: answer
+    assert text in run(pair, "bob", 0, "update --release --dry-run")
+    pair.alice.functions["kernel_modules.boot_problems"] = lambda machine: {"no drbd": "install it"}
+    assert text in run(pair, "bob", 1)
+    pair.alice.functions["kernel_modules.boot_problems"] = lambda machine: {}
+    assert text in run(pair, "bob", 0).rpartition("allow the site to run on both nodes")[2]
+
+
 def test_soft_bounce_stays_until_a_message_arrives():
     pair = half_upgraded()
     pair.bob.mail_fault = "451 try later"

@@ -51,6 +51,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             planned = release_plan.make(machine, roles.read_view(machine), other)
             for warning in release_plan.require_healthy(machine, planned, options.ignore):
                 terminal.warn(warning)
+            if planned.view.active == planned.second.name:  # the old release can still be asked
+                users = release_steps.ask_for_users(planned)
+                for warning in release_steps.untestable(planned.site.contents.server, *users):
+                    terminal.warn(warning)
             _introduce(terminal, planned)
             for step in _steps(machine, planned, options.ignore):
                 terminal.line(f"[open] {step.node.name}: {step.title}")

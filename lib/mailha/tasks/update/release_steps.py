@@ -31,6 +31,8 @@ MAX_STOP = 900
 """Guarantee: if the task dies in the switchover, the site starts again after so many seconds."""
 
 STOP = f"{RELEASE_PIN}-stop"
+UNVERIFIED = "/var/lib/mailha/release-unverified"
+"""On the upgraded node: the warnings about what VerifyUsers cannot test."""
 ROUNDCUBE = "/usr/share/roundcube"
 
 STOPPED_CLEANLY = "7ad2d189f7e94e70a38c781354912448"
@@ -109,26 +111,59 @@ class DumpMariadb(ReleaseStep):
         node.run([*client, "--execute", statement, "--host=localhost", f"--socket={socket}"])
 
 
+def ask_for_users(planned: ReleasePlan) -> tuple[dict[str, int], list[str]]:
+    """Return what the old release answers: each user's number of messages, and some recipients."""
+    old, listed = planned.second.node, planned.site.contents
+    server, timeout = listed.server, messages.COUNT_TIMEOUT
+    counts = old.call(messages.count, server=server, directories=[], timeout=timeout)
+    recipients = old.call(
+        delivery.recipients,
+        server=server,
+        address=listed.address,
+        directories=list(listed.mounts),
+        timeout=timeout,
+    )
+    return counts, recipients
+
+
+def untestable(server: str, counts: dict[str, int], recipients: list[str]) -> list[str]:
+    """Return a warning for each test of VerifyUsers that has no input."""
+    warnings = []
+    if not any(counts.values()):
+        if server != "dovecot":
+            cause = "mailha cannot list the messages of this mail server"
+        elif counts:
+            cause = "the users that Dovecot lists have no messages"
+        else:
+            cause = "Dovecot cannot list its users, as with a static userdb or no iterate_query"
+        warnings.append(
+            f"no mailbox is compared, because {cause}. A wrong mail directory would not be "
+            "noticed. As soon as the new release is active, log in as a user who has old mail, "
+            "and check that it is there"
+        )
+    if not recipients:
+        warnings.append(
+            "no recipient is compared, because mailha has found none that port 25 accepts. As "
+            "soon as the new release is active, send a message to a user from outside"
+        )
+    return warnings
+
+
 class RecordUsers(ReleaseStep):
     """Prepare VerifyUsers. Until that step, Postfix turns each rejection into a deferral."""
 
     title = "record the users, and set Postfix's soft_bounce on {first}"
 
-    def apply(self) -> None:
+    def apply(self) -> str:
         """Ask the old release, and store its answers on this node."""
-        old, listed = self._second.node, self._site.contents
-        server, timeout = listed.server, messages.COUNT_TIMEOUT
-        counts = old.call(messages.count, server=server, directories=[], timeout=timeout)
-        recipients = old.call(
-            delivery.recipients,
-            server=server,
-            address=listed.address,
-            directories=list(listed.mounts),
-            timeout=timeout,
-        )
+        counts, recipients = ask_for_users(self._planned)
         self.node.write(KNOWN_USERS, json.dumps([counts, recipients]), 0o600)
         if self._needs_soft_bounce():
             self.node.run(["postconf", "-e", "soft_bounce=yes"])
+        warnings = untestable(self._site.contents.server, counts, recipients)
+        text = "".join(f"warning: {warning}\n" for warning in warnings)
+        self.node.write(UNVERIFIED, text)
+        return text
 
 
 class LeaveOldRelease(ReleaseStep):
@@ -211,7 +246,7 @@ class VerifyUsers(ReleaseStep):
 
     title = "find the recorded users, deliver a test message, and end soft_bounce"
 
-    def apply(self) -> None:
+    def apply(self) -> str:
         """Raise errors.Failed, and leave soft_bounce on, if something is missing."""
         for _ in remote.probe_attempts(self._machine):
             tests = remote.fetch(self._machine, probe=True).flow.tests
@@ -219,15 +254,16 @@ class VerifyUsers(ReleaseStep):
                 break
         else:
             raise errors.Failed("no test message arrives", remedy="'mailha status' shows why")
-        if catalog.USER_MISSING.name not in self._ignored:
-            self._require_users()
+        remark = "" if catalog.USER_MISSING.name in self._ignored else self._require_users()
         if self._needs_soft_bounce():
             self.node.run(["postconf", "-X", "soft_bounce"])
             self.node.run(["postfix", "reload"])
             self.node.attempt(["systemctl", "restart", "--no-block", flush_request.UNIT])
         self.node.remove(KNOWN_USERS)
+        return remark
 
-    def _require_users(self) -> None:
+    def _require_users(self) -> str:
+        """Return what was compared: a second userdb may have users that Dovecot does not list."""
         node, listed, timeout = self.node, self._site.contents, messages.COUNT_TIMEOUT
         before, recipients = json.loads(node.run(["cat", KNOWN_USERS]))
         counts = node.call(messages.count, server=listed.server, directories=[], timeout=timeout)
@@ -238,6 +274,11 @@ class VerifyUsers(ReleaseStep):
                 f"the new release does not find {errors.join_names(missing) or 'most messages'}",
                 remedy=f"correct its configuration (or --ignore {catalog.USER_MISSING.name})",
             )
+        mailboxes = sum(1 for number in before.values() if number)
+        return (
+            f"compared mailboxes: {mailboxes}, messages: {sum(before.values())}, "
+            f"recipients: {len(recipients)}\n{node.read(UNVERIFIED) or ''}"
+        )
 
 
 class RenewSiteList(ReleaseStep):
@@ -278,6 +319,9 @@ class UnpinSite(ReleaseStep):
 
     title = "allow the site to run on both nodes"
 
-    def apply(self) -> None:
-        """Delete the constraint."""
+    def apply(self) -> str | None:
+        """Delete the constraint. Return the warnings again, so that they stand at the end."""
+        warnings = self.node.read(UNVERIFIED)
         self._cluster.delete("rsc_location", RELEASE_PIN)
+        self.node.remove(UNVERIFIED)
+        return warnings
