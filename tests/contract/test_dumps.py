@@ -21,7 +21,7 @@ from mailha.node.machine import Machine
 from mailha.products.dumps import kind_of
 from mailha.services.contents import Contents, SiteUnit
 from mailha.site import backup
-from mailha.tasks.restore import places, record
+from mailha.tasks.restore import databases, record
 
 verb, name = sys.argv[1:]
 if verb == "dump":
@@ -34,7 +34,7 @@ place = record.DataPlace("/var/lib", "/var/lib", "/", "/var/lib")
 restore.record = record.RestoreRecord("", "", [], "", places=[place])
 saved = types.SimpleNamespace(dump_file=lambda name: f"{DUMPS}/{{name}}.{{kind_of(name).suffix}}")
 try:
-    print(places._load(restore, saved, name))
+    print(databases.load(restore, saved, name))
 except errors.Failed as error:
     sys.exit(str(error))
 """

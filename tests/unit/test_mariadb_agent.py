@@ -335,6 +335,17 @@ def test_old_release_does_not_open_converted_data(node, start_as, tmp_path):
     assert start_as("10.11.14") == (0, "")
 
 
+def test_each_start_writes_the_record_and_a_full_disk_does_not_stop_it(
+        start_as, tmp_path, monkeypatch):
+    def fail(*arguments):
+        raise release.DiskFull("no space")
+
+    assert start_as("10.11.6") == start_as("10.11.14") == (0, "")
+    assert "version 10.11.14" in (tmp_path / release.RECORD_FILE_NAME).read_text()
+    monkeypatch.setattr(release, "write", fail)
+    assert start_as("10.11.14") == (0, "")
+
+
 def test_damaged_record_does_not_stop_the_mail(start_as, tmp_path):
     (tmp_path / release.RECORD_FILE_NAME).write_text("?")
     assert start_as("10.11.14") == (0, "")

@@ -19,7 +19,7 @@ from mailha.services import release
 from mailha.site.backup import DIRECTORY
 from mailha.steps import runner
 from mailha.tasks import description
-from mailha.tasks.restore import counters, databases, places, queues
+from mailha.tasks.restore import counters, databases, extracted, places, queues
 from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
 
@@ -148,6 +148,28 @@ def test_other_release_does_not_open_the_data_unasked(saved, monkeypatch):
         converts("2.4.1")
     with pytest.raises(errors.Failed, match="update Dovecot"):
         converts("2.3.13", "version")
+
+
+def test_version_is_checked_after_the_package_has_given_the_record_to_mysql(saved, monkeypatch):
+    ran = release.Record("mariadb", packages.Version("10.11.14"), "alice", 0)
+    path, uid = f"/mail/state/{release.RECORD_FILE_NAME}", os.geteuid() + 1
+    fill(saved, {path[1:]: ran.content().decode(), "etc/passwd": f"mysql:x:{uid}:9:::\n"})
+    fill(saved, {f"mail/anna/{release.RECORD_FILE_NAME}": "?"})
+    os.mkfifo(saved / "mail/bert" / release.RECORD_FILE_NAME)
+    monkeypatch.setattr(extracted, "_owner", lambda machine, path: uid)
+
+    def converts(installed, *ignored):
+        monkeypatch.setattr(packages, "version", lambda *arguments: packages.Version(installed))
+        return bool(ExtractedBackup(str(saved), ignored).newer_products(Machine()))
+
+    assert not converts("10.11.6") and converts("11.8.3", "version")
+    with pytest.raises(errors.Failed, match="--ignore version"):
+        converts("11.8.3")
+    with pytest.raises(errors.Failed, match=f"update MariaDB.*--ignore {path}"):
+        converts("10.6.1", "version")
+    assert not converts("10.6.1", path)
+    uid += 1  # another user has written it
+    assert not converts("10.6.1") and not converts("11.8.3")
 
 
 class Exchange(Restore):

@@ -39,12 +39,14 @@ def check_and_record(call: Call, machine: Machine) -> release.Record | None:
         directory = data_directory(machine)
         last = release.read(machine, directory, timeout)
         record = release.Record("mariadb", installed, call.node or "unknown", machine.clock.wall())
-        if last is None and machine.files.exists(f"{directory}/mysql"):
+        is_same = last is not None and last.version.release == installed.release
+        # Write it at each start: Debian's package gives the file to mysql at each upgrade.
+        if is_same or last is None and machine.files.exists(f"{directory}/mysql"):
             release.write(machine, directory, record, timeout)
     except errors.Failed as error:  # MySQL has no mariadbd, and refuses newer data itself
-        call.log.info(f"cannot check which release last ran on the data: {error.reason}")
+        call.log.info(f"cannot check or record which release runs on the data: {error.reason}")
         return None
-    if last is None or last.version.release == installed.release:
+    if last is None or is_same:
         return None
     if last.version.newer_release(installed):
         raise errors.NotAllowedHere(

@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 import glob
 import os
+import re
 import stat
 import time
 from pathlib import Path
@@ -18,6 +19,7 @@ from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.catalog import PRODUCTS, mail_servers
 from mailha.products.dumps import kind_of
+from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
 from mailha.services import release
@@ -27,6 +29,7 @@ from mailha.site.docker import engine
 from mailha.site.places import is_within, matches, read_text, topmost
 from mailha.steps import skeleton
 from mailha.steps.state import MOVED
+from mailha.steps.users import AccountFiles
 from mailha.sync import generation
 from mailha.tasks import description
 from mailha.tasks.description import Description
@@ -176,37 +179,74 @@ class ExtractedBackup:
     def newer_products(self, machine: Machine) -> dict[Product, Version]:
         """Refuse software that must not open the data. Return that which will convert them."""
         newer = {}
-        for path in own_files(self.files, self.facts.points, release.RECORD_FILE_NAME):
-            ran = release.parse(self.files.files.read(path), self.directory + path)
-            for product in PRODUCTS:
-                if product.agent.name == ran.software:
-                    with contextlib.suppress(errors.NotInstalled):  # the agent knows other places
-                        installed = product.installed_version(machine, backup.QUERY_TIMEOUT)
-                        if self._would_convert(product.name, installed, ran.version):
-                            newer[product] = installed
+        for path, product, saved in self._last_runs():
+            with contextlib.suppress(errors.NotInstalled):  # the agent knows other places
+                installed = product.installed_version(machine, backup.QUERY_TIMEOUT)
+                problem = (
+                    f"the backup has the data of {product.name} {saved}, but {installed} is "
+                    "installed"
+                )
+                # The versions of one release of MariaDB read each other's data.
+                is_equivalent = product is MARIADB and installed.release == saved.release
+                if installed.older(saved) and not is_equivalent:
+                    remedy = _update_remedy(machine, product)
+                    if _owner(self.files, path) == os.geteuid():
+                        raise errors.Failed(problem, remedy=remedy)
+                    self.refuse(path, problem, remedy, "distrust the record, which is not root's,")
+                if installed.newer_release(saved):
+                    self.refuse(VERSION, problem, "install that release", "let it convert the data")
+                    newer[product] = installed
         return newer
 
-    def _would_convert(self, name: str, installed: Version, saved: Version) -> bool:
-        problem = f"the backup has the data of {name} {saved}, but {installed} is installed"
-        if installed.older(saved):
-            raise errors.Failed(problem, remedy=f"update {name}, and run this command again")
-        if installed.newer_release(saved):
-            self.refuse(VERSION, problem, "install that release", "let it convert the data")
-        return installed.newer_release(saved)
+    def _last_runs(self) -> Iterator[tuple[str, Product, Version]]:
+        """Yield the path of each record, its product, and the version that last ran.
+
+        A package may have given the record to the product's user. That user can change the data
+        anyway, and its record leads at most to a refusal that the administrator can override.
+        """
+        uids = AccountFiles(read_text(self.files, "/etc/passwd"), "").uids
+        for path in _near_top(self.files, self.facts.points, release.RECORD_FILE_NAME):
+            owner = _owner(self.files, path)
+            try:
+                content = self.files.files.read(path, release.MAX_RECORD_SIZE)
+                ran = release.parse(content, self.directory + path)
+            except errors.Failed:
+                if owner == os.geteuid():
+                    raise
+                continue
+            for product in PRODUCTS:
+                is_trusted = owner in (os.geteuid(), *map(uids.get, product.users))
+                if product.agent.name == ran.software and is_trusted:
+                    yield path, product, ran.version
+
+
+def _update_remedy(machine: Machine, product: Product) -> str:
+    remedy = f"update {product.name}, and run this command again"
+    codename = re.search(r"(?m)^VERSION_CODENAME=(\w+)", read_text(machine, "/etc/os-release"))
+    if codename and product.package:
+        command = f"apt install -t {codename[1]}-backports {product.package}"
+        remedy += f"; if it came from the backports, that needs '{command}'"
+    return remedy
 
 
 def own_files(machine: Machine, directories: Collection[str], name: str) -> list[str]:
     """Return the files of this name that root has put near the top of some data directories."""
-    found = []
+    paths = _near_top(machine, directories, name)
+    return [path for path in paths if _owner(machine, path) == os.geteuid()]
+
+
+def _near_top(machine: Machine, directories: Collection[str], name: str) -> Iterator[str]:
+    """Yield the regular files of this name to which no link leads."""
     for directory in directories:
         for depth in range(3):
-            found += matches(machine, f"{glob.escape(directory)}{'/*' * depth}/{name}")
-    files = {path: machine.root + path for path in found}
-    return [
-        path
-        for path, file in files.items()
-        if os.path.realpath(file) == file and os.stat(file).st_uid == os.geteuid()
-    ]
+            for path in matches(machine, f"{glob.escape(directory)}{'/*' * depth}/{name}"):
+                file = machine.root + path
+                if os.path.realpath(file) == file and os.path.isfile(file):
+                    yield path
+
+
+def _owner(machine: Machine, path: str) -> int:
+    return os.lstat(machine.root + path).st_uid
 
 
 def _require_only_root_writes(file: str) -> None:
