@@ -101,13 +101,18 @@ def cause(output: str) -> str:
 
 
 @remote("apt.simulate")
-def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> dict[str, Any]:
+def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any],
+             minimum: dict[str, str] | None = None) -> dict[str, Any]:
     """Simulate the installation with a scratch copy of apt's configuration and package lists.
+
+    minimum: versions to compare with apt's candidates.
 
     The result has these keys:
     install: the version of each package that would be installed.
     remove: the packages that would be removed.
     outdated, unknown: the requests that no repository can satisfy.
+    behind: for each package whose candidate is older than its `minimum`, the offered versions that
+        are not, the oldest first.
     error: the error from "apt-get install".
     update_error: the error from "apt-get update".
     """
@@ -129,7 +134,9 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
             'Acquire::Languages "none";\n#clear APT::Update::Pre-Invoke;\n'
             '#clear APT::Update::Post-Invoke;\n#clear APT::Update::Post-Invoke-Success;\n'
         ).encode())
-        return _simulate(machine, requests, ["-c", f"{scratch}/apt.conf"])
+        options = ["-c", f"{scratch}/apt.conf"]
+        outcome = _simulate(machine, requests, options)
+        return {**outcome, "behind": _behind(machine, minimum, options) if minimum else {}}
     except OSError as error:
         raise errors.Failed(f"cannot copy apt's configuration to {SCRATCH}: {error}") from None
     finally:
@@ -151,13 +158,30 @@ def _simulate(machine: Machine, requests: dict[str, str], options: list[str]) ->
             if not versions:
                 unknown.append(name)
             elif version and version not in versions:
-                has_newer = any(not _run(machine, "dpkg", "--compare-versions", offer, "gt",
-                                         version).code for offer in versions)
+                has_newer = any(_is_older(machine, version, offer) for offer in versions)
                 (outdated if has_newer else unknown).append(name)
     return {"install": dict(re.findall(r"(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)", output)),
             "remove": sorted(re.findall(r"(?m)^(?:Remv|Purg) (\S+)", output)),
             "outdated": outdated, "unknown": unknown, "error": cause(output) if result.code else "",
             "update_error": cause(os.fsdecode(update.stderr)) if has_failed else ""}
+
+
+def _is_older(machine: Machine, version: str, other: str) -> bool:
+    return version != other and not _run(machine, "dpkg", "--compare-versions", version, "lt",
+                                         other).code
+
+
+def _behind(machine: Machine, minimum: dict[str, str], options: list[str]) -> dict[str, list[str]]:
+    behind = {}
+    policy = os.fsdecode(_run(machine, "apt-cache", *options, "policy", *minimum).stdout)
+    for name, text in re.findall(r"(?m)^(\S+):\n((?: .*\n)*)", policy):
+        candidate = re.search(r"Candidate: (\d\S*)", text)
+        if name in minimum and candidate and _is_older(machine, candidate[1], minimum[name]):
+            # apt lists the newest version first. A negative priority forbids a version.
+            offers = re.findall(r"(?m)^ (?:\*\*\*|   ) (\S+) \d+", text)
+            behind[name] = [offer for offer in reversed(offers)
+                            if not _is_older(machine, offer, minimum[name])]
+    return behind
 
 
 def _read_debconf(machine: Machine, name: str) -> dict[str, dict[str, str]]:

@@ -1,19 +1,22 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Install the packages of a backup on a fresh machine.
 
-Repositories drop old versions, so any version of the same distribution release will do. Only a
-package that was held gets its old version.
+Repositories drop old versions, so any version of the same distribution release will do. A version
+is requested only for a package that was held, or if apt would choose an older one than the backup
+has, as it does for a package from the backports.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
 from typing import Any, Iterator
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.packages import Version
 from mailha.site.docker import engine
-from mailha.site.packages import SITE, is_docker
+from mailha.site.packages import MACHINE, SITE, is_docker
 from mailha.site.places import read_text
 from mailha.steps import apt, packages, repositories, rpm, rpm_repositories
 from mailha.steps.packages import NodeSoftware
@@ -36,7 +39,9 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
         rpm.simulate(machine, record.packages, files)
         yield f"{len(record.packages)} packages will be installed, with their dependencies."
         return
-    outcome = apt.simulate(machine, record.packages, files)
+    minimum = _saved_versions(saved, present, record.packages)
+    outcome = apt.simulate(machine, record.packages, files, minimum)
+    behind = outcome["behind"]
     if unavailable := [*outcome["unknown"], *outcome["outdated"]]:
         for name in unavailable:
             version = record.packages.pop(name)
@@ -48,6 +53,15 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
                     saved.refuse(name, problem, remedy, "do without it")
                 yield f"warning: {problem}, so it is left out"
         outcome = apt.simulate(machine, record.packages, files)
+    if newer := _same_sources(behind, minimum):
+        with_newer = apt.simulate(machine, {**record.packages, **newer}, files)
+        if with_newer["error"]:
+            newer = {}
+        else:
+            outcome = with_newer
+            record.packages.update(newer)
+    if older := sorted(needed.intersection(behind).difference(newer)):
+        yield f"warning: apt installs {errors.join_names(older)} in an older version than before"
     if outcome["error"]:
         raise errors.Failed(
             f"apt cannot install the site's packages: {outcome['error']}",
@@ -90,6 +104,37 @@ def _requests(saved: ExtractedBackup, present: NodeSoftware, needed: set[str]) -
     return requests
 
 
+def _saved_versions(
+    saved: ExtractedBackup, present: NodeSoftware, requests: dict[str, str]
+) -> dict[str, str]:
+    """Return the backup's versions of the packages that will be here and are not held."""
+    versions = {}
+    for name, package in saved.facts.software.get("packages", {}).items():
+        is_wanted = name in requests or name in present.packages and package["kind"] != MACHINE
+        if is_wanted and not requests.get(name) and name not in saved.ignored:
+            versions[name] = package["version"]
+    return versions
+
+
+def _same_sources(offers: dict[str, list[str]], saved: dict[str, str]) -> dict[str, str]:
+    """Choose each package's saved version, or else its successor in the same repository."""
+    chosen: dict[str, str] = {}
+    for name, versions in offers.items():
+        for version in versions:
+            if _is_same_source(version, saved[name]):
+                chosen.setdefault(name, version)
+    return chosen
+
+
+def _is_same_source(offered: str, saved: str) -> bool:
+    """A backup does not name the repository, and the sources may include the next Debian."""
+    if backports := re.search(r"~bpo\d+", saved):
+        return backports[0] in offered
+    with contextlib.suppress(errors.Failed):
+        return Version(offered).release == Version(saved).release
+    return offered == saved
+
+
 def _repositories(saved: ExtractedBackup, manager: str) -> dict[str, Any]:
     if manager == "apt":
         return saved.facts.repositories or repositories.read_apt(saved.files)
@@ -115,6 +160,6 @@ def install(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> 
     selections = "\n".join([*answers, ""])
     start = [unit for unit, package in saved.facts.base_units.items() if package in new]
     apt.install(machine, requests, record.removed, files, selections, automatic, start)
-    if held := [name for name, version in requests.items() if version]:
+    if held := [name for name in requests if model.get(name, {}).get("held")]:
         apt.hold(machine, held)
     return apt.finish(machine)
