@@ -30,11 +30,11 @@ def test_recent_messages_survive_power_loss(tmp_path: Path, flagged: str) -> Non
         top = str(place / "attachments")
         if flagged == "before a restore":  # which keeps only the top directory
             subprocess.run(["chattr", "+S", top], check=True)
-        assert not synchronous.is_enabled(Machine(), top, 2, 60)
+        assert not synchronous.is_enabled(Machine(), top, 60)
         if flagged != "never":
             assert not synchronous.enable(Machine(), f"{top}/missing", 2, 60)
             assert synchronous.enable(Machine(), top, 2, 60)
-            assert synchronous.is_enabled(Machine(), top, 2, 60)
+            assert synchronous.is_enabled(Machine(), top, 60)
         for number in range(20):
             attachments.store(number, b"%d" % number * 5000)
         # The copy has only the data that has reached the disk, as after a power loss.

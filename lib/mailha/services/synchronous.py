@@ -47,8 +47,8 @@ def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
     return True
 
 
-def is_enabled(machine: Machine, path: str, levels: int, timeout: float) -> bool:
-    """Return True if new files are written synchronously, or if that is unknown."""
+def is_enabled(machine: Machine, path: str, timeout: float, levels: int = 2) -> bool:
+    """Return True if new files are written synchronously, or if that is unknown. See enable()."""
     try:
         if _is_synchronous_mount(paths.locate(machine, path, timeout).mount):
             return True

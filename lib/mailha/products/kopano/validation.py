@@ -34,8 +34,8 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         yield from validation.findings()
         loaded = validation.configurations
         for path in loaded["server"].data_paths if "server" in loaded else ():
-            if not synchronous.is_enabled(machine, path, files.ATTACHMENT_LEVELS,
-                                          disk_timeout(call)):
+            if not synchronous.is_enabled(machine, path, disk_timeout(call),
+                                          files.ATTACHMENT_LEVELS):
                 call.log.warning(f"a power loss can empty recent messages: {path} is not written "
                                  "synchronously; the next start of the resource fixes that")
     except errors.MailhaError as error:
