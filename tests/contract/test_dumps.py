@@ -144,6 +144,17 @@ def test_mariadb_with_its_own_defaults_file_is_saved_and_restored(sh):
     assert "the dump is of another server" in sh("refused load mariadb")
 
 
+def test_dump_before_a_new_release_leaves_no_partial_file(sh):
+    save = """echo '{"function": "release_dump.save", "arguments": {}}' | mailha setup --answer"""
+    sh("""install -d -o mysql /run/mysqld; mariadb-install-db --user=mysql --skip-test-db
+        mariadbd --user=mysql </dev/null >/dev/null 2>&1 & await mariadb -e 'DO 1'
+        mount -t tmpfs -o size=1m none /var/backups/mailha""")
+    assert "mariadb would fill the disk" in sh(f"! {save} 2>&1")
+    assert sh("find /var/backups/mailha -type f") == ""
+    assert "/mysqld.sock" in sh(f"umount /var/backups/mailha; {save}")
+    assert sh("find /var/backups/mailha -type f -printf '%m %f'") == "600 mariadb.sql"
+
+
 def test_postgresql_on_another_port_is_saved_and_restored(sh):
     functions = """
         version=$(ls /etc/postgresql); data=/var/lib/postgresql/$version/own
