@@ -78,7 +78,8 @@ def fetchmail(lab):
         nonlocal known
         settings = f"poll mail via {address} protocol pop3 uidl user {ANNA} password {PASSWORD}"
         lab.copy_in(node, "/run/fetchmailrc", f"{settings} keep sslproto ''".encode(), 0o600)
-        lab.copy_in(node, "/run/fetchids", known.encode(), 0o600)
+        # fetchmail stores each UIDL with the address of the server.
+        lab.copy_in(node, "/run/fetchids", known.replace(ADDRESS, address).encode(), 0o600)
         command = "fetchmail --silent --fetchmailrc /run/fetchmailrc --idfile /run/fetchids"
         mail = sh(lab, node, f"{command} --mda cat || [ $? = 1 ]")  # 1 means no new mail
         known = sh(lab, node, "cat /run/fetchids") + "\n"

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The tables in MariaDB.
 
-``settings``, ``versions`` and ``singleinstances``, which numbers the files, are Kopano's by name and
-meaning. The mail itself is kept in two invented tables, which a test may read and count:
+``settings``, ``versions`` and ``singleinstances``, which numbers the files, are Kopano's by name
+and meaning. The mail itself is kept in two invented tables, which a test may read and count:
 
     users     id, login, email, password, features (of imap and pop3; a new user has neither)
     messages  id, user_id -> users.id, message_id (the header Message-ID, with its brackets),
