@@ -10,6 +10,7 @@ import threading
 
 import pytest
 
+import drbd_records
 from ledger import book
 from waiting import wait_for
 
@@ -21,10 +22,7 @@ primitive drbd_mail ocf:linbit:drbd params drbd_resource=mail \\
 clone drbd_mail_clone drbd_mail meta promotable=true notify=true target-role=Stopped
 """
 
-STATUS = r"""#!/bin/sh
-printf 'mail role:Primary\n  disk:UpToDate\n  bob role:Secondary\n'
-echo "    peer-disk:$(cat /run/peer)"
-"""
+STATUS = "#!/bin/sh\ncat /run/drbd-status\n"
 
 
 @pytest.fixture(scope="module")
@@ -45,8 +43,9 @@ def lab(make_lab):
 
 def handler(lab, verb):
     """Call the handler on alice as DRBD 8.4 does, and return its exit code."""
-    peer = "UpToDate" if verb == "unfence" else "DUnknown"
-    return lab.execute("alice", ["sh", "-c", f"echo {peer} >/run/peer; mailha-drbd {verb}"],
+    state = "in sync" if verb == "unfence" else "standby dead, writes suspended"
+    lab.copy_in("alice", "/run/drbd-status", drbd_records.output(state).encode())
+    return lab.execute("alice", ["mailha-drbd", verb],
                        timeout=240, check=False,
                        environment={"DRBD_RESOURCE": "mail", "DRBD_PEER": "bob"}).returncode
 

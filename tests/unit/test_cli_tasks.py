@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import drbd_records
 import pytest
 from cli_machine import call
 from configurations import configuration
@@ -49,7 +50,8 @@ def alone(node, monkeypatch):  # noqa: F811
 def test_takeover_requires_the_newest_drbd_copy(alone, state, constraint, option, words):
     alone.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL + MIRROR,
                                                       constraints=constraint))
-    alone.children.answer(["drbdadm", "dstate"], stdout=f"{state}/DUnknown\n".encode())
+    alone.children.answer(["drbdadm", "dstate"], stdout=drbd_records.output(
+        *drbd_records.find(dstate=state), "drbdadm dstate mail").encode())
     result = call(alone, "takeover", "--dry-run", *option)
     assert result.code == bool(words) and words in result.err
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 
+import drbd_records
 import pytest
 from fake_machine import ChildResult, FakeMachine
 
@@ -24,7 +25,9 @@ LOST = 'in_ccm="0" expected="member"'
 OFF = 'in_ccm="0" expected="down"'
 STOPPED = 'in_ccm="{}" crmd="{}" expected="down"'
 
-STATUS = "mail role:{}\n  disk:{}\n  bob role:Secondary\n    peer-disk:{}\n"
+# Records of DRBD: the state, and the node that has shown it.
+SUSPENDED, IN_SYNC = ("standby dead, writes suspended", "alice"), ("in sync", "alice")
+NEWEST, MAYBE_OLD = ("primary dead", "bob"), ("primary dead, standby restarted", "bob")
 
 OUR_CONSTRAINT = '<rsc_location id="drbd-newest-mail"><rule id="drbd-newest-mail-rule">' \
     '<expression id="drbd-newest-mail-node" value="alice"/></rule></rsc_location>'
@@ -36,13 +39,12 @@ class Cluster:
     def __init__(self, monkeypatch):
         self.machine = FakeMachine()
         self.constraints, self.bob, self.answers, self.version = "", ONLINE, True, "2.1.7"
-        self.disk, self.peer_disk, self.logged = "UpToDate", "DUnknown", []
-        self.role = "Primary"
+        self.drbd, self.logged = SUSPENDED, []
         monkeypatch.setattr(drbd_handler.syslog, "syslog", self.logged.append)
         answer = self.machine.children.answer
         answer(["/usr/sbin/crm_node"], stdout=b"alice\n")
         answer(["drbdsetup", "status"], function=lambda ran: ChildResult(
-            0, STATUS.format(self.role, self.disk, self.peer_disk).encode()))
+            0, drbd_records.output(*self.drbd).encode()))
         answer(["/usr/sbin/crmadmin"], function=lambda ran: ChildResult(
             0, b"Controller on bob in state S_NOT_DC: ok" if self.answers else b""))
         answer(["/usr/sbin/cibadmin"], function=self._cibadmin)
@@ -107,39 +109,38 @@ def test_handler_fails_without_pacemaker(cluster):
 
 
 def test_old_copy_is_not_promoted_while_peer_is_off(cluster):
-    cluster.bob, cluster.disk = OFF, "Consistent"
+    cluster.bob, cluster.drbd = OFF, MAYBE_OLD
     assert cluster.fence() == drbd_handler.GONE and not cluster.constraints
 
 
 def test_old_copy_is_not_promoted_while_peer_is_in_standby(cluster):
     """A disk that failed briefly stays Consistent, and exit code 4 would make it UpToDate."""
-    cluster.role, cluster.disk = "Secondary", "Consistent"
+    cluster.drbd = MAYBE_OLD
     assert cluster.fence() == drbd_handler.GONE and not cluster.constraints
 
 
 @pytest.mark.parametrize("bob, answer", [(ONLINE, drbd_handler.OUTDATED), (OFF, drbd_handler.GONE)])
 def test_constraint_proves_newest_copy_only_if_peer_is_online(
         cluster, bob, answer):
-    cluster.role, cluster.disk, cluster.constraints, cluster.bob = \
-        "Secondary", "Consistent", OUR_CONSTRAINT, bob
+    cluster.drbd, cluster.constraints, cluster.bob = MAYBE_OLD, OUR_CONSTRAINT, bob
     assert cluster.fence() == answer
 
 
 def test_only_good_copy_of_a_second_volume_is_not_banned(cluster):
-    cluster.disk = "UpToDate\n  volume:1 disk:Diskless"
+    cluster.drbd = "two volumes, one of primary detached, writes suspended", "alice"
     assert cluster.fence() == drbd_handler.FAILED and not cluster.constraints
 
 
 @pytest.mark.parametrize("state", [("true", "offline"), ("1700000000", "0")])
 def test_promotion_does_not_wait_for_a_stopped_pacemaker(cluster, state):
-    cluster.role, cluster.bob, cluster.answers = "Secondary", STOPPED.format(*state), False
+    cluster.drbd, cluster.bob, cluster.answers = NEWEST, STOPPED.format(*state), False
     assert cluster.fence() == drbd_handler.OUTDATED
     assert cluster.machine.clock.slept < 1 and "alice" in cluster.constraints
 
 
 def test_peer_death_does_not_time_out_the_promotion(cluster):
     """Pacemaker fences only after the promotion has ended, and its timeout is 90 s."""
-    cluster.role, cluster.bob = "Secondary", LOST
+    cluster.drbd, cluster.bob = NEWEST, LOST
     assert cluster.fence() == drbd_handler.GONE
     assert cluster.machine.clock.slept < 80 and "alice" in cluster.constraints
 
@@ -155,12 +156,12 @@ def test_resource_that_is_not_in_the_cib_does_not_wait(cluster):
 
 def test_reconnect_during_the_handler_leaves_no_constraint(cluster):
     """DRBD then ignores the exit code, and never calls "unfence-peer"."""
-    cluster.peer_disk = "UpToDate"
+    cluster.drbd = IN_SYNC
     assert cluster.fence() == drbd_handler.OUTDATED and not cluster.constraints
 
 
 def test_unfence_removes_the_constraint_after_resync(cluster):
-    cluster.constraints, cluster.peer_disk = OUR_CONSTRAINT, "UpToDate"
+    cluster.constraints, cluster.drbd = OUR_CONSTRAINT, IN_SYNC
     assert drbd_handler.unfence(cluster.machine, "mail") == 0 and not cluster.constraints
     assert drbd_handler.unfence(cluster.machine, "mail") == 0
 

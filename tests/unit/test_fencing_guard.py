@@ -10,6 +10,7 @@ import errno
 import signal
 from typing import List
 
+import drbd_records
 import pytest
 from configurations import BOTH
 from guard_node import GuardNode
@@ -389,29 +390,27 @@ PROMOTED = '<rsc_order id="o1" first="guard" first-action="start" then="drbd" ' 
 MIRRORED = DRBD.replace(
     'type="drbd"/>', 'type="drbd"><instance_attributes id="a"><nvpair id="b" name="drbd_resource" '
     'value="mail"/></instance_attributes></primitive>')
-COPYING = b"""mail role:Primary
-  disk:UpToDate
-  bob role:Secondary
-    replication:SyncSource peer-disk:Inconsistent done:5.43
-"""
-COPIED = COPYING.replace(b"Inconsistent done:5.43", b"UpToDate")
+COPYING, COPIED = "syncing", "in sync"
 
 
-@pytest.mark.parametrize("status, progress, shown", [
-    (COPYING, b"\tfinish: 2:03:00 speed: 9,000 K/sec", ["--update", "no second copy until about "]),
-    (COPYING, b"", ["--update", "no second copy: 5.43 % copied"]),
-    (b"mail role:Primary\n  disk:UpToDate\n  bob connection:Connecting\n", b"",
-     ["--update", "no second copy: not connected"]),
-    (COPIED + b"        received:0 sent:12 out-of-sync:4\n", b"",
-     ["--update", "the copies differ in 4 KiB"]),
-    (b"mail role:Primary\n  disk:UpToDate\n  bob connection:StandAlone\n", b"",
-     ["--update", "no second copy: StandAlone"]),
-    (b"mail role:Primary\n  disk:UpToDate\n", b"", ["--update", "no second copy: StandAlone"]),
+def answer_as_drbd(guard: GuardNode, state: str) -> None:
+    guard.machine.children.answer(["drbdsetup", "status"],
+                                  stdout=drbd_records.output(state).encode())
+
+
+@pytest.mark.parametrize("state, progress, shown", [
+    (COPYING, drbd_records.output(COPYING, command="cat /proc/drbd").encode(),
+     ["--update", "no second copy until about "]),
+    (COPYING, b"", ["--update", f"no second copy: {drbd_records.percent_done()} % copied"]),
+    ("standby dead, writes suspended", b"", ["--update", "no second copy: not connected"]),
+    ("standby dead, writes resumed", b"", ["--update", "no second copy: not connected"]),
+    ("copies differ", b"", ["--update", "the copies differ in 4 KiB"]),
+    ("split brain", b"", ["--update", "no second copy: StandAlone"]),
     (COPIED, b"", ["--delete", ""])])
 def test_crm_mon_shows_until_when_there_is_no_second_copy(
-        guard: GuardNode, status: bytes, progress: bytes, shown: List[str]) -> None:
+        guard: GuardNode, state: str, progress: bytes, shown: List[str]) -> None:
     guard.configure(resources=BOTH + MIRRORED, constraints=PROMOTED)
-    guard.machine.children.answer(["drbdsetup", "status"], stdout=status)
+    answer_as_drbd(guard, state)
     guard.machine.children.answer(["/usr/sbin/attrd_updater"])
     guard.machine.children.answer(["/usr/sbin/cibadmin", "--create"])
     guard.machine.files.put("/proc/drbd", progress)
@@ -425,15 +424,14 @@ def test_crm_mon_shows_until_when_there_is_no_second_copy(
 
 
 @pytest.mark.parametrize("action", ["monitor", "stop"])
-@pytest.mark.parametrize("own, peer, is_barred", [
-    ("UpToDate", "Diskless", True), ("UpToDate", "Inconsistent", True),
-    ("UpToDate", "UpToDate", False), ("UpToDate", "DUnknown", False),
-    ("Diskless", "UpToDate", False), ("Inconsistent", "UpToDate", False)])
-def test_a_standby_whose_disk_has_failed_may_not_be_promoted(guard, action, own, peer, is_barred):
+@pytest.mark.parametrize("state, is_barred", [
+    ("disk of standby failed", True), ("syncing", True), ("standby stopped", True),
+    ("in sync", False), ("standby dead, writes suspended", False),
+    ("disk of primary failed", False), ("disk of primary syncing", False)])
+def test_a_standby_whose_disk_has_failed_may_not_be_promoted(guard, action, state, is_barred):
     """DRBD calls no handler while the connection is up."""
     guard.configure(resources=BOTH + MIRRORED, constraints=PROMOTED)
-    status = f"mail role:Primary\n  disk:{own}\n  bob role:Secondary\n    peer-disk:{peer}\n"
-    guard.machine.children.answer(["drbdsetup", "status"], stdout=status.encode())
+    answer_as_drbd(guard, state)
     guard.machine.children.answer(["/usr/sbin/attrd_updater"])
     guard.machine.children.answer(["/usr/sbin/cibadmin", "--create"])
     guard.machine.files.put("/proc/drbd", b"")
@@ -454,8 +452,8 @@ def test_monitor_removes_a_stale_drbd_constraint(
     guard.machine.children.answer(["/usr/sbin/attrd_updater"])
     guard.machine.children.answer(["/usr/sbin/cibadmin", "--delete"])
     guard.start()
-    for status, times in ((COPYING, 0), (COPIED, 1)):
-        guard.machine.children.answer(["drbdsetup", "status"], stdout=status)
+    for state, times in ((COPYING, 0), (COPIED, 1)):
+        answer_as_drbd(guard, state)
         assert guard.monitor().code == 0
         assert len([ran for ran in guard.machine.children.ran if "--delete" in ran.argv
                     and "cibadmin" in ran.argv[0]]) == times

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 
+import drbd_records
 import pytest
 from cli_machine import call, node
 from scripted_node import ScriptedNode
@@ -18,9 +19,10 @@ M, G = 1 << 20, 1 << 30
 MIRRORED, SHARED = Volume("/dev/drbd0", "/mail", ["/var/vmail"]), Volume("/dev/san", "/san", [])
 VOLUME = "/dev/data/mailha"
 
-CONNECTED = "mail role:Primary\n  disk:UpToDate\n  peer role:Secondary\n    peer-disk:UpToDate"
-COPYING = CONNECTED.replace("peer-disk:UpToDate", "peer-disk:Inconsistent done:12.50")
-ALONE = "mail role:Primary\n  disk:UpToDate\n  peer connection:Connecting"
+STATUS = "drbdadm status mail"
+CONNECTED = drbd_records.output("in sync", command=STATUS)
+COPYING = drbd_records.output("syncing", command=STATUS)
+ALONE = drbd_records.output("standby stopped", command=STATUS)
 
 
 def row(name, kind, size, *parents):
@@ -96,7 +98,7 @@ def test_resumed_grow_continues_during_the_drbd_sync():
     ({}, {"free": 10 * G}, "+20G", "can grow to 110 GiB, not to 120 GiB; on bob, enlarge"),
     ({}, {}, "50G", "never shrinks"),
     ({}, {}, "+1M", "too small"),
-    ({"state": COPYING}, {}, "", "no second copy .12.50 % copied"),
+    ({"state": COPYING}, {}, "", f"no second copy .{drbd_records.percent_done(STATUS)} % copied"),
     ({"state": ALONE}, {}, "", "no second copy .not connected"),
     ({"segment": "thin"}, {}, "", "on alice, enlarge /dev/data/mailha .100 GiB: use lvextend"),
     ({}, {"plain": row("/dev/sdc1", "part", 100 * G, row("/dev/sdc", "disk", 200 * G))}, "",

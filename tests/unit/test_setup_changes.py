@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from uuid import UUID
 from xml.etree import ElementTree
 
+import drbd_records
 import pytest
 from scripted_node import ScriptedNode
 
@@ -113,11 +114,15 @@ def test_undo_accepts_a_shared_disk_and_drbd(server, mirror):
     dissolve.require_possible(configuration(sample_sites.site(server, mirror=mirror)))
 
 
-@pytest.mark.parametrize("state", ["Diskless", "Inconsistent", "Outdated", ""])
-def test_resumed_undo_keeps_the_standby_if_the_active_copy_is_bad(state):
-    alice = ScriptedNode("alice", {"drbdadm status": state and f"mail role:Primary disk:{state}"})
+@pytest.mark.parametrize("record, state", [
+    (("disk of primary failed", "alice"), "Diskless"),
+    (("disk of primary syncing", "alice"), "Inconsistent"),
+    (("standby started alone", "bob"), "Outdated"), (("both stopped", "alice"), "down")])
+def test_resumed_undo_keeps_the_standby_if_the_active_copy_is_bad(record, state):
+    status = drbd_records.output(*record, "drbdadm status mail")
+    alice = ScriptedNode("alice", {"drbdadm status": status})
     bob = ScriptedNode("bob")
     planned = SingleMachine("alice", "Dovecot", "", OLD, mirrors=["mail"])
-    with pytest.raises(errors.Failed, match=f"is {state or 'down'}, not UpToDate"):
+    with pytest.raises(errors.Failed, match=f"is {state}, not UpToDate"):
         runner.run(dissolve.steps([bob, alice], planned), print)
     assert "systemctl" not in alice.log + bob.log

@@ -66,7 +66,7 @@ def test_replaced_node_with_a_full_host_name_gets_its_new_name_and_disks():
     assert backing_disks(changed) == {**DISKS, "bob": ["/dev/new"]}
 
 
-# The output of 'drbdadm status', version 9.
+# 'drbdadm status' in the format of DRBD 9. test_node_drbd.py has the records of DRBD 8.4.
 STATUS = """mail role:Primary
   volume:0 disk:UpToDate
   volume:1 disk:UpToDate

@@ -34,7 +34,8 @@ class Mirror(NamedTuple):
     """The state of a DRBD resource.
 
     own: the disk state of each volume on this node.
-    peer: the disk states on the other nodes, as far as they are known.
+    peer: the disk states on the other nodes, as far as they are known. DRBD remembers that a copy
+        is Outdated, so a state is no sign of life.
     done: the progress of the slowest sync in percent; "" if no sync is running.
     out_of_sync: the amount of data that is known to differ, in KiB.
     """
@@ -45,6 +46,7 @@ class Mirror(NamedTuple):
     is_primary: bool
     stands_alone: bool
     out_of_sync: int
+    is_connected: bool
 
     @property
     def is_up_to_date(self) -> bool:
@@ -53,13 +55,13 @@ class Mirror(NamedTuple):
 
     @property
     def is_ahead(self) -> bool:
-        """True if the local copy is up to date and the copy on a connected peer is not."""
+        """True if the local copy is up to date and the copy on a peer is known not to be."""
         return self.is_up_to_date and any(state != UP_TO_DATE for state in self.peer)
 
     @property
     def why_behind(self) -> str:
         """The reason why the peer cannot take over, or "" if it can."""
-        if len(self.peer) < len(self.own):
+        if not self.is_connected or len(self.peer) < len(self.own):
             return STAND_ALONE if self.stands_alone else "not connected"
         if {*self.own, *self.peer} == {UP_TO_DATE}:
             return ""
@@ -82,7 +84,8 @@ def parse(output: str) -> dict[str, Mirror]:
                 # In StandAlone, DRBD 8.4 prints no line for the peer.
                 stands_alone=f"connection:{STAND_ALONE}" in section
                 or not re.search(r"^ +\S+ (role|connection):", section, re.MULTILINE),
-                out_of_sync=sum(map(int, re.findall(r"\bout-of-sync:(\d+)", section))))
+                out_of_sync=sum(map(int, re.findall(r"\bout-of-sync:(\d+)", section))),
+                is_connected=bool(re.search(r"^ +\S+ role:", section, re.MULTILINE)))
     return resources
 
 

@@ -2,6 +2,8 @@
 """Stand-ins for one DRBD resource. machine.drbd is its state on that machine.
 
 In serving_pair(mirror="mail"), /dev/drbdN is on /dev/dataN/mailha, which fills its volume group.
+
+All that the programs print comes from drbd_records. A state that has no record fails the test.
 """
 
 from __future__ import annotations
@@ -9,27 +11,34 @@ from __future__ import annotations
 from dataclasses import dataclass
 from ipaddress import IPv4Interface
 
+import drbd_records
 from fake_pair import disks
-from fake_pair.registry import failure, on, program, script
+from fake_pair.registry import on, program, script
 
 from mailha.cluster.mirrors import AGENT
 from mailha.node.drbd import STATUS, UP_TO_DATE
+from mailha.pair.node import ProgramResult
 from mailha.site.model import backing_disks
 from mailha.steps import drbd
 from mailha.steps.corosync import CommonNetwork, NetworkCard
 
 SYNC_TIME = 30.0
 
-NOT_RUNNING = failure(10, f"{drbd.NAME}: No such resource")
+DOWN = "down, never synchronised"
 
 
 @dataclass
 class Copy:
-    """disk: the state in the metadata; "" if there is none."""
+    """One node's side of the resource.
+
+    disk: the state in the metadata; "" if there is none.
+    is_suspended: True while the handler runs, on a primary that has lost its peer.
+    """
 
     disk: str = ""
     is_up: bool = False
     is_primary: bool = False
+    is_suspended: bool = False
 
 
 @on("new")
@@ -79,10 +88,40 @@ def _finish_sync(source, target):
         target.disk = source.disk
 
 
+def recorded(state, node, command):
+    """Return what the real program has answered; see drbd_records.answer()."""
+    return ProgramResult(*drbd_records.answer(state, node, command))
+
+
+def _role(machine):
+    is_primary = machine.drbd.is_primary or machine.pair.cluster.active == machine.name
+    return "Primary" if is_primary else "Secondary"
+
+
+def _recorded_state(machine):
+    """Return the state and the node of the first record with this machine's roles and disks."""
+    own, peer = machine.drbd, machine.other.drbd
+    if not own.is_up:
+        if not own.disk:
+            return "new disks", "bob"
+        return drbd_records.find(dstate=own.disk)
+    if peer.is_up:
+        peer_role, peer_disk = _role(machine.other), peer.disk
+    elif _role(machine) == "Primary" and not own.is_suspended:
+        peer_role, peer_disk = "Unknown", "Outdated"
+    else:
+        peer_role, peer_disk = "Unknown", "DUnknown"
+    return drbd_records.find(role=f"{_role(machine)}/{peer_role}", dstate=f"{own.disk}/{peer_disk}")
+
+
 @program("modprobe", "drbd")
+def load_module(machine, command):
+    return 0
+
+
 @program("drbdadm", "--version")
 def version(machine, command):
-    return "DRBD_KERNEL_VERSION_CODE=0x09020c\n"
+    return recorded("new disks", "bob", "drbdadm --version")
 
 
 @program("uname", "-n")
@@ -114,7 +153,7 @@ def backing_disk(machine, command):
 @program("drbdadm", "--", "--force", "wipe-md")
 def write_metadata(machine, command):
     if machine.drbd.is_up:
-        return failure(20, "Device '0' is configured!")
+        return recorded("in sync", "bob", "drbdadm create-md --force mail")
     machine.drbd.disk = "Inconsistent" if command.has("create-md") else ""
     return 0
 
@@ -123,7 +162,7 @@ def write_metadata(machine, command):
 @program("drbdadm", "up")
 def up(machine, _):
     if not machine.drbd.disk:
-        return failure(1, "No valid meta data found")
+        return recorded("new disks", "bob", "drbdadm up mail")
     machine.drbd.is_up = True
     for device, disk in _backing(machine).items():
         disks.add(machine, device, disk.medium, parents=[disk])
@@ -146,11 +185,11 @@ def down(machine, _=None):
 @program("drbdadm", "primary")
 def promote(machine, command):
     if not machine.drbd.is_up:
-        return NOT_RUNNING
+        return recorded(DOWN, "bob", "drbdadm primary mail")
     if machine.other.drbd.is_primary:
-        return failure(11, "Multiple primaries not allowed by config")
+        return recorded("in sync", "bob", "drbdadm primary mail")
     if machine.drbd.disk != UP_TO_DATE and not command.has("--force"):
-        return failure(17, "Need access to UpToDate data")
+        return recorded("connected, never synchronised", "alice", "drbdadm primary mail")
     machine.drbd.is_primary, machine.drbd.disk = True, UP_TO_DATE
     return _replicate(machine)
 
@@ -158,44 +197,26 @@ def promote(machine, command):
 @program("drbdadm", "secondary")
 def demote(machine, command):
     machine.drbd.is_primary = False
-    return 0 if machine.drbd.is_up else NOT_RUNNING
-
-
-@program("drbdadm", "role")
-def role(machine, command):
-    if not machine.drbd.is_up:
-        return NOT_RUNNING
-    is_primary = machine.drbd.is_primary or machine.pair.cluster.active == machine.name
-    return "Primary" if is_primary else "Secondary"
-
-
-@program("drbdadm", "dstate")
-def disk_state(machine, command):
-    return machine.drbd.disk
-
-
-@program("drbdadm", "cstate")
-def connection_state(machine, command):
-    return "Connected" if machine.other.drbd.is_up else "Connecting"
+    return 0 if machine.drbd.is_up else recorded(DOWN, "bob", "drbdadm secondary mail")
 
 
 @program("drbdadm", "net-options")
 @program("drbdsetup", "check-resize")
 def require_running(machine, command):
-    return 0 if machine.drbd.is_up else NOT_RUNNING
+    return 0 if machine.drbd.is_up else recorded(DOWN, "bob", "drbdadm net-options mail")
+
+
+@program("drbdadm", "status")
+@program("drbdadm", "role")
+@program("drbdadm", "dstate")
+@program("drbdadm", "cstate")
+def query(machine, command):
+    return recorded(*_recorded_state(machine), f"drbdadm {command.arguments[0]} mail")
 
 
 @program(*STATUS)
-@program("drbdadm", "status")
 def status(machine, command):
-    own, peer = machine.drbd, machine.other.drbd
-    if not own.is_up:
-        return NOT_RUNNING
-    text = f"{drbd.NAME} role:{role(machine, command)}\n  disk:{own.disk}\n"
-    if not peer.is_up:
-        return f"{text}  peer connection:Connecting\n"
-    text += f"  peer role:{role(machine.other, command)}\n    peer-disk:{peer.disk}"
-    return text if own.disk == peer.disk else f"{text} done:50.00"
+    return recorded(*_recorded_state(machine), drbd_records.STATUS)
 
 
 @program("drbdadm", "resize")
