@@ -5,12 +5,12 @@ from __future__ import annotations
 
 import json
 
+import drbd_records
 import pytest
 from fake_pair import interrupted, serving_pair
 
 from mailha.cluster import mirrors
 from mailha.node import drbd
-from mailha.node.commands import ChildResult
 from mailha.steps.drbd import NAME
 from mailha.tasks.takeover import plan
 
@@ -38,38 +38,11 @@ def booted_alone_in_maintenance():
     return pair
 
 
-class OutdatedCopy:
-    """A DRBD resource that is down, and needs a forced promotion."""
-
-    def __init__(self, machine):
-        self.is_up, self.role, self.disk = False, "Secondary", "Outdated"
-        machine.children.answer(["modprobe", "drbd"])
-        machine.children.answer(drbd.STATUS, function=self.status)
-        machine.children.answer(["drbdadm"], function=self.drbdadm)
-
-    def status(self, ran):
-        text = f"{NAME} role:{self.role}\n  disk:{self.disk}\n" if self.is_up else ""
-        return ChildResult(0, text.encode())
-
-    def drbdadm(self, ran):
-        action = " ".join(ran.argv[1:-1])
-        if action == "dstate":
-            return ChildResult(0, f"{self.disk}/DUnknown\n".encode())
-        if action == "up":
-            self.is_up = True
-        elif not self.is_up:
-            return ChildResult(10)
-        elif action == "primary --force":
-            self.role, self.disk = "Primary", drbd.UP_TO_DATE
-        elif action == "secondary":
-            self.role = "Secondary"
-        return ChildResult(0)
-
-
 def with_outdated_copy():
     pair = without_alice(serving_pair(mirror=NAME))
     mirrors.add_constraint(pair.bob, pair.cluster.configuration(), NAME, "alice", timeout=10)
-    pair.copy = OutdatedCopy(pair.bob)
+    pair.bob.execute("drbdadm", "down", NAME)
+    pair.bob.drbd.disk = "Outdated"
     return pair
 
 
@@ -101,7 +74,7 @@ def test_outdated_copy_is_not_used_without_the_option():
     pair = with_outdated_copy()
     result = pair.run(TAKEOVER, on="bob", stdin="alice\n")
     assert result.code == 1 and plan.ACCEPT_DATA_LOSS_OPTION in result.err
-    assert (pair.cluster.active, pair.copy.disk) == ("", "Outdated")
+    assert (pair.cluster.active, pair.bob.drbd.disk) == ("", "Outdated")
 
 
 @pytest.mark.extended
@@ -111,9 +84,43 @@ def test_outdated_copy_becomes_the_current_one():
         assert pair.cluster.active == "bob"
         assert mirrors.constraint(NAME) not in pair.cluster.constraints
         # Pacemaker's agent must do the real promotion.
-        assert (pair.copy.disk, pair.copy.role) == (drbd.UP_TO_DATE, "Secondary")
+        assert pair.bob.drbd.disk == drbd.UP_TO_DATE and not pair.bob.drbd.is_primary
 
 
 def test_status_does_not_call_fencing_ready_while_a_lost_node_is_not_fenced():
     report = json.loads(without_alice().run("status --json", on="bob").out)
     assert report["fencing"] == {"state": "warning", "text": "alice has not been fenced yet"}
+
+
+def without_standby(is_suspended):
+    pair = serving_pair(mirror=NAME)
+    pair.bob.power_off(is_clean=False)
+    pair.alice.children.answer(["stonith_admin", "--fence"], code=1)
+    pair.alice.drbd.is_suspended = is_suspended
+    if not is_suspended:
+        mirrors.add_constraint(pair.alice, pair.cluster.configuration(), NAME, "alice", timeout=10)
+    return pair
+
+
+@pytest.mark.parametrize("is_suspended", [False, True])
+def test_dead_standby_is_not_taken_for_connected(is_suspended):
+    pair = without_standby(is_suspended)
+    result = pair.run(TAKEOVER, stdin="bob\n")
+    assert result.code == 0, result.err
+    assert (pair.cluster.active, pair.cluster.lost) == ("alice", set())
+
+
+@pytest.mark.parametrize("state", ["in sync", "disk of standby failed"])
+def test_takeover_is_refused_while_drbd_is_connected(state):
+    pair = without_standby(is_suspended=False)
+    pair.alice.children.answer(drbd.STATUS, stdout=drbd_records.output(state).encode())
+    result = pair.run(TAKEOVER, stdin="bob\n")
+    assert result.code == 1 and "DRBD is connected to it" in result.err
+    assert pair.cluster.lost == {"bob"}
+
+
+def test_disk_without_metadata_is_called_missing():
+    pair = with_outdated_copy()
+    pair.bob.drbd.disk = ""
+    result = pair.run(f"{TAKEOVER} {plan.ACCEPT_DATA_LOSS_OPTION}", on="bob", stdin="alice\n")
+    assert result.code == 1 and "is missing, so its file system is incomplete" in result.err

@@ -10,6 +10,7 @@ from mailha.cluster import mirrors, pacemaker, quorum, witness
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node import drbd
+from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.pair.waiting import wait_until
@@ -79,7 +80,7 @@ def _find_sign_of_life(machine: Machine, view: View, other: str) -> str:
     if state in (pacemaker.ONLINE, pacemaker.STOPPED):
         return "it is a Corosync member"
     if _drbd_resources(view) and any(
-        mirror.peer for mirror in drbd.status(machine, QUERY_TIMEOUT).values()
+        mirror.is_connected for mirror in drbd.status(machine, QUERY_TIMEOUT).values()
     ):
         return "DRBD is connected to it"
     addresses = _possible_addresses(machine, view, other)
@@ -166,8 +167,13 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
 
 def _stored_disk_states(machine: Machine, name: str) -> set[str]:
     """Return the disk states in the metadata of a DRBD resource that is down."""
-    output = machine.children.run(["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT).stdout
-    # DRBD 8.4 prints "OWN/PEER" for each volume.
+    try:
+        output = machine.children.run(["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT).stdout
+    except ChildFailed as error:
+        if b"No valid meta data" not in error.stderr:
+            raise
+        return set()
+    # If the resource has come up meanwhile, each line is "OWN/PEER".
     return {line.partition("/")[0] for line in output.decode().split()}
 
 
