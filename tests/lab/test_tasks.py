@@ -141,7 +141,7 @@ def test_node_that_boots_alone_takes_over(lab, traffic, has_bmc):
         wait_for("the boot", lambda: booted(lab, node))
         wait_for("the finding", lambda: "mailha takeover" in task(lab, node, "status").stdout)
     result = task(lab, node, "takeover", "--yes", answer="" if has_bmc else f"{dead}\n")
-    assert result.returncode == 0 and ("cannot be fenced. If" in result.stdout) != has_bmc
+    assert result.returncode == 0 and ("has not been fenced. If" in result.stdout) != has_bmc
     traffic.flows("after the takeover")
     wait_for_end_of_fencing(lab, dead)
     lab.plug_in(dead)

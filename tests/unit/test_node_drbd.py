@@ -29,6 +29,7 @@ def test_status_agrees_with_the_single_queries_in_each_state(command):
             assert mirror.is_primary == ("Primary" in column(state, node, "role", 0)), state
             assert mirror.is_connected == ("Unknown" not in column(state, node, "role", 1)), state
             assert mirror.stands_alone == ("StandAlone" in connections), state
+            assert mirror.waits_for_fencing == state.endswith("writes suspended"), state
 
 
 @pytest.mark.parametrize("command", [drbd_records.STATUS, "drbdadm status mail"])

@@ -58,7 +58,7 @@ def test_survivor_serves_after_the_confirmation(make):
 def test_nothing_starts_without_the_name_of_the_dead_node(typed):
     pair = without_alice()
     result = pair.run(TAKEOVER, on="bob", stdin=typed)
-    assert result.code == 1 and "alice cannot be fenced" in result.out
+    assert result.code == 1 and "alice has not been fenced" in result.out
     assert (pair.cluster.active, pair.cluster.lost) == ("", {"alice"})
 
 
@@ -108,6 +108,15 @@ def test_dead_standby_is_not_taken_for_connected(is_suspended):
     result = pair.run(TAKEOVER, stdin="bob\n")
     assert result.code == 0, result.err
     assert (pair.cluster.active, pair.cluster.lost) == ("alice", set())
+
+
+def test_suspended_writes_do_not_wait_for_a_second_attempt_to_fence():
+    pair = without_standby(is_suspended=True)
+    pair.alice.children.answer(
+        ["stonith_admin", "--fence"], function=lambda ran: pytest.fail("this takes a minute")
+    )
+    assert pair.run(TAKEOVER, stdin="yes\n").code == 1 and pair.cluster.lost == {"bob"}
+    assert pair.run(TAKEOVER, stdin="bob\n").code == 0 and not pair.cluster.lost
 
 
 @pytest.mark.parametrize("state", ["in sync", "disk of standby failed"])

@@ -38,6 +38,7 @@ class Mirror(NamedTuple):
         is Outdated, so a state is no sign of life.
     done: the progress of the slowest sync in percent; "" if no sync is running.
     out_of_sync: the amount of data that is known to differ, in KiB.
+    waits_for_fencing: True if writes are suspended until the fence-peer handler exits.
     """
 
     own: list[str]
@@ -47,6 +48,7 @@ class Mirror(NamedTuple):
     stands_alone: bool
     out_of_sync: int
     is_connected: bool
+    waits_for_fencing: bool
 
     @property
     def is_up_to_date(self) -> bool:
@@ -85,7 +87,8 @@ def parse(output: str) -> dict[str, Mirror]:
                 stands_alone=f"connection:{STAND_ALONE}" in section
                 or not re.search(r"^ +\S+ (role|connection):", section, re.MULTILINE),
                 out_of_sync=sum(map(int, re.findall(r"\bout-of-sync:(\d+)", section))),
-                is_connected=bool(re.search(r"^ +\S+ role:", section, re.MULTILINE)))
+                is_connected=bool(re.search(r"^ +\S+ role:", section, re.MULTILINE)),
+                waits_for_fencing=bool(re.search(r"\bsuspended:\S*fencing", section)))
     return resources
 
 

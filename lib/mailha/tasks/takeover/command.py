@@ -18,7 +18,8 @@ from mailha.tasks.takeover.steps import FencePeer
 DESCRIPTION = """\
 Start the mail services on this node when the other node has died together with its BMC, or did not
 boot. The other node is fenced if possible. Otherwise you must check that it is off, and type its
-name; --yes does not skip that. The command refuses if the other node responds in any way."""
+name; --yes does not skip that. The command refuses if the other node responds in any way.
+On the active node of a pair with DRBD, it ends the suspension of writes after the standby has died."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -58,7 +59,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         task.require_shown(task.outline(steps), task.outline(plan.steps(machine, current)))
 
     def confirm() -> None:
-        """Have the administrator confirm that the other node is off, because fencing failed."""
+        """Have the administrator confirm that the other node is off, because no device did."""
         _explain_manual_fencing(terminal, other)
         prompt = f"type '{other}' to confirm that it is off: "
         if questions.read(prompt, "run the command in a terminal").lower() != other.lower():
@@ -70,7 +71,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             check_again()
         runner.run([fencing], terminal.line)
 
-    fencing = FencePeer(machine, other, confirm)
+    fencing = FencePeer(machine, other, confirm, lambda: plan.are_writes_suspended(machine, view))
     introduction = f"{here} will run the mail service without {other}."
     if risk:
         introduction += (
@@ -96,7 +97,7 @@ def _check(machine: Machine, options: argparse.Namespace, view: View, other: str
 
 def _explain_manual_fencing(terminal: Terminal, other: str) -> None:
     terminal.say(
-        f"{other} cannot be fenced. If it is still running, both nodes will write to the "
+        f"{other} has not been fenced. If it is still running, both nodes will write to the "
         "mail disk and destroy it. One of these must be true:"
     )
     terminal.items(

@@ -79,9 +79,7 @@ def _find_sign_of_life(machine: Machine, view: View, other: str) -> str:
     state = pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower())
     if state in (pacemaker.ONLINE, pacemaker.STOPPED):
         return "it is a Corosync member"
-    if _drbd_resources(view) and any(
-        mirror.is_connected for mirror in drbd.status(machine, QUERY_TIMEOUT).values()
-    ):
+    if any(mirror.is_connected for mirror in _running_mirrors(machine, view).values()):
         return "DRBD is connected to it"
     addresses = _possible_addresses(machine, view, other)
     probes = []
@@ -131,6 +129,15 @@ def _drbd_resources(view: View) -> list[str]:
     ]
 
 
+def _running_mirrors(machine: Machine, view: View) -> dict[str, drbd.Mirror]:
+    return drbd.status(machine, QUERY_TIMEOUT) if _drbd_resources(view) else {}
+
+
+def are_writes_suspended(machine: Machine, view: View) -> bool:
+    """Return True if DRBD lets no write pass until the other node is fenced."""
+    return any(mirror.waits_for_fencing for mirror in _running_mirrors(machine, view).values())
+
+
 def data_loss_risk(machine: Machine, view: View, other: str) -> str:
     """Return why this node's DRBD copy may be missing mail, or "" if it is provably the newest.
 
@@ -140,7 +147,7 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
 
     Raises errors.Failed for a copy that cannot be used at all.
     """
-    running_mirrors = drbd.status(machine, QUERY_TIMEOUT) if _drbd_resources(view) else {}
+    running_mirrors = _running_mirrors(machine, view)
     risks = []
     for name in _drbd_resources(view):
         mirror = running_mirrors.get(name)

@@ -23,15 +23,23 @@ FENCING_TIMEOUT = 60
 class FencePeer(ClusterStep):
     """Fence the other node.
 
-    confirm: called if no device can power the node off. It raises errors.Failed unless the
+    confirm: called if no device has powered the node off. It raises errors.Failed unless the
         administrator has verified that the node is off.
+    is_suspended: returns True if DRBD has suspended all writes until the node is off.
     """
 
-    def __init__(self, machine: Machine, peer: str, confirm: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        peer: str,
+        confirm: Callable[[], None],
+        is_suspended: Callable[[], bool],
+    ) -> None:
         super().__init__(machine)
         self.title = f"power off {peer}; if no device can, ask you to confirm that it is off"
         self._peer = peer
         self._confirm = confirm
+        self._is_suspended = is_suspended
 
     def done(self) -> bool:
         """Return True if Pacemaker knows that the node is off."""
@@ -43,11 +51,11 @@ class FencePeer(ClusterStep):
 
     def apply(self) -> str:
         """Fence the node, or confirm that it is off."""
-        fence = ["stonith_admin", "--fence", self._peer, "--timeout", str(FENCING_TIMEOUT)]
-        try:
-            self.node.run(fence, timeout=4 * FENCING_TIMEOUT)
+        # Pacemaker is trying the devices already. A second attempt would prolong the outage.
+        is_waiting = self._is_suspended() and self._peer in self._status().lost
+        if not is_waiting and self._power_off():
             remark = f"{self._peer} is powered off."
-        except CommandFailed:
+        else:
             self._confirm()
             self.node.run(["stonith_admin", "--confirm", self._peer])
             remark = f"{self._peer} is treated as off."
@@ -56,6 +64,14 @@ class FencePeer(ClusterStep):
                 f"Pacemaker still treats {self._peer} as lost", remedy="run 'mailha takeover' again"
             )
         return remark
+
+    def _power_off(self) -> bool:
+        fence = ["stonith_admin", "--fence", self._peer, "--timeout", str(FENCING_TIMEOUT)]
+        try:
+            self.node.run(fence, timeout=4 * FENCING_TIMEOUT)
+        except CommandFailed:
+            return False
+        return True
 
 
 class RaiseEpoch(ClusterStep):
