@@ -12,7 +12,7 @@ from kernels import Kernels
 from mailserver.recipe import DOVECOT
 from mirrored import LONG_PAUSE, LONG_TIMEOUT, disable_throttling, query
 from waiting import wait_for
-from whole_sites import sh
+from whole_sites import sh, words
 
 USER = "anna@town.example"
 MOUNT_POINT, VOLUME = "/var/lib/mailha-disk", "/dev/data/mailha"
@@ -41,6 +41,7 @@ def set_up(lab):
     """Make the pair, with a logical volume of each node below DRBD."""
     result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", disk="drbd")
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
+    assert "DRBD suspends all writes for 120 s" in words(result)
     disable_throttling(lab)
 
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 from typing import Sequence
 
+from mailha.cluster import drbd_handler
 from mailha.common import errors
 from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
@@ -49,6 +50,12 @@ from mailha.tasks.setup.watchdog_questions import WatchdogQuestions
 SELF_RESTART_NOTE = (
     "(this machine, by a hard reset: its services are down until it has booted; "
     "then run 'mailha setup' again)"
+)
+
+DRBD_WAIT_NOTE = (
+    "If the standby dies and cannot be fenced, for example together with its BMC or its host, DRBD "
+    f"suspends all writes for {drbd_handler.FENCING_TIMEOUT:.0f} s, and no mail is accepted. "
+    "A watchdog shortens that wait: see /usr/share/doc/mailha/docs/watchdog.md."
 )
 
 
@@ -223,6 +230,8 @@ class NewPairSetup:
             self._terminal.items(changes)
         self._terminal.say("Then:" if changes else "This is left to do:")
         self._terminal.items(_describe_plan(pair, nodes[0], restarts, ip6))
+        if site.mirror and not site.watchdog:
+            self._terminal.say(DRBD_WAIT_NOTE)
         # If only the migration is left, _confirm_migration() asks the one question.
         if changes or restarts:
             try:
