@@ -240,6 +240,12 @@ def test_unsafe_offer_is_refused(package, installed, offered, text):
     assert_refused(pair, text)
 
 
+def test_pair_with_drbd_is_referred_to_the_runbook():
+    pair = offer_next_release(serving_pair(mirror="mail"))
+    assert_refused(pair, "not tested with DRBD")
+    assert "'A new release or distribution'" in run(pair, "alice", 1)
+
+
 def test_make_install_is_accepted_and_a_virtual_environment_is_not():
     pair = offering()
     for machine in (pair.alice, pair.bob):
