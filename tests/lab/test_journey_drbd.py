@@ -3,17 +3,28 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
+import runbooks
+from bare_machines import wait_for_end_of_fencing
 from dovecot_site import PASSWORD
-from drbd_pair import (USER, VOLUME, file_system, set_up, single_server, slow_down_operations,
-                       volumes)
-from journeys import messages_to
+from drbd_pair import (USER, VOLUME, file_system, set_up, shows, single_server,
+                       slow_down_operations, volumes)
+from journeys import messages_to, succeed, switch_over
 from ledger import book
+from mailha.cluster.drbd_handler import FENCING_TIMEOUT, POWERED_OFF
 from mirrored import active, other, task, wait_for_both_copies
+from newer_packages import add_repository, boots, finish, packages, publish
 from whole_sites import sh, succeeds, words
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+
+MANUAL = "mailha-drbd.8"
+
+BACKUP = ("backup", "--stop", "--", "tar", "--acls", "--xattrs", "-cf", "/var/tmp/mail.tar")
+MAILDIR = "/var/vmail/town.example/anna/Maildir"
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +50,22 @@ def test_setup_creates_a_mirrored_pair(lab):
     slow_down_operations(lab)
 
 
+def test_restore_brings_deleted_messages_back_and_the_next_backup_works(lab):
+    """A restore turns back the mailboxes, so this stage comes before the journey's traffic."""
+    node = wait_for_both_copies(lab)
+    with messages_to(lab, USER, USER, PASSWORD) as sent:
+        sent.flows("before the backup")
+        sent.require_all()
+        succeed(lab, node, *BACKUP)
+        sh(lab, node, f"doveadm expunge -u {USER} mailbox INBOX all; mkdir -m 755 /var/backups/old;"
+           "tar -x --numeric-owner -f /var/tmp/mail.tar -C /var/backups/old; rm /var/tmp/mail.tar")
+        assert sent.missing()
+        succeed(lab, node, "restore", "/var/backups/old", "--yes")
+        sent.require_all()
+    succeed(lab, node, *BACKUP)
+    assert f"{MAILDIR[1:]}/dovecot-uidlist" in sh(lab, node, "tar -tf /var/tmp/mail.tar")
+
+
 def test_switchover_needs_the_second_copy(lab, node, traffic):
     standby = other(lab, node)
     sh(lab, standby, "drbdadm disconnect mail")
@@ -62,6 +89,71 @@ def test_grow_adds_a_size_on_both_nodes_while_mail_runs(lab, node, traffic):
 
 def test_standby_takes_over_after_a_power_cut(lab, node, traffic):
     traffic.cut_power(lab, node)
+
+
+def power_returns(lab, node):
+    wait_for_end_of_fencing(lab, node)
+    lab.plug_in(node)
+    lab.poweron(node)
+
+
+def test_takeover_ends_the_wait_for_a_dead_standby(lab, node, traffic):
+    standby = other(lab, node)
+    traffic.flows("before the fault")
+    lab.pull_plug(standby)
+    pulled = time.time()
+    shows(lab, node, "drbdsetup status; crm_mon -1", "UNCLEAN")
+    assert "suspended:fencing" in sh(lab, node, "drbdsetup status")
+    succeed(lab, node, "takeover", "--yes", answer=f"{standby}\n")
+    print(f"{traffic.pause_since(pulled):.0f} s without mail, not {FENCING_TIMEOUT:.0f} s")
+    # After its timeout, the handler would have exited with another code.
+    last_call = sh(lab, node, "dmesg | grep 'drbdadm fence-peer' | tail -1")
+    assert f"exit code {POWERED_OFF} " in last_call
+    assert active(lab) == node
+    power_returns(lab, standby)
+
+
+def test_split_brain_after_a_power_cut_loses_no_message(lab, node, traffic):
+    survivor, since = other(lab, node), sh(lab, node, "date '+%F %T'")
+    lab.cut(node, "interconnect")
+    shows(lab, node, "cibadmin --query --scope constraints", "drbd-newest")
+    traffic.flows("on one copy")
+    # Some messages stay in the queue, and a delivery leaves its lock.
+    sh(lab, node, f"pkill -STOP -x qmgr; : >{MAILDIR}/dovecot-uidlist.lock; sync {MAILDIR}")
+    traffic.flows("into the queue")
+    lab.pull_plug(node)
+    lab.heal(node, "interconnect")
+    shows(lab, survivor, "crm_mon -1", "UNCLEAN")
+    assert "--accept-data-loss" in task(lab, survivor, "takeover", "--yes").stderr
+    succeed(lab, survivor, "takeover", "--yes", "--accept-data-loss", answer=f"{node}\n")
+    traffic.flows("on the older copy")
+    power_returns(lab, node)
+    shows(lab, survivor, "dmesg", "Split-Brain detected")
+
+    assert runbooks.run(lab, node, "save", MANUAL).split()[-1] == "saved"
+    runbooks.run(lab, node, "discard", MANUAL)
+    runbooks.run(lab, survivor, "reconnect", MANUAL)
+    wait_for_both_copies(lab)
+    switch_over(lab, traffic, node)
+    assert len(traffic.missing()) >= 8
+    runbooks.run(lab, node, "import", MANUAL, TIME=since)
+    assert sh(lab, node, "find /var/backups/split-brain/postfix/incoming -type f -perm -u+x")
+    runbooks.run(lab, node, "requeue", MANUAL)
+    traffic.wait_for_all()
+    runbooks.run(lab, node, "remove", MANUAL)
+
+
+def test_update_reboots_both_nodes(lab, node, traffic):
+    assert "not tested with DRBD" in task(lab, node, "update", "--release", "--yes").stderr
+    before = boots(lab)
+    add_repository(lab)
+    publish(lab, "corosync")
+    assert task(lab, other(lab, node), "update", "--yes").returncode == 3
+    finish(lab)
+    assert wait_for_both_copies(lab) == other(lab, node)
+    assert all(boots(lab)[name] != before[name] for name in before)
+    assert packages(lab, "alice") == packages(lab, "bob")
+    assert "nothing to update" in task(lab, node, "update").stdout
 
 
 def test_undo_leaves_one_machine_that_boots_alone_without_drbd(lab, node, traffic):

@@ -143,6 +143,7 @@ drbdadm secondary mail; drbdadm connect mail""")
     runbooks.run(lab, node, "reconnect", MANUAL)
     assert wait_for_both_copies(lab) == node
     assert sh(lab, standby, "cat /var/backups/split-brain/only-here") == "kept"
+    runbooks.run(lab, standby, "remove", MANUAL)
 
 
 def boot_alone(lab, node):
