@@ -14,8 +14,8 @@ from mailha.check import (certificates, companions, config_sync, firewalld, loca
                           mailboxes, next_start, ports, sbd, selinux, settings, site, system,
                           watch_settings)
 from mailha.check.needs import facts as needs
-from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, Passwords, UnitFacts,
-                               local_disks)
+from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
+                               UnitFacts, local_disks)
 from mailha.check.space import LOCAL_DIRECTORIES
 from mailha.cluster import boot, boot_order, disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, all_resources
@@ -25,6 +25,7 @@ from mailha.node import drbd, mounts, routes, space, systemd
 from mailha.node.disks import device_name, error_count
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
+from mailha.pair.paths import MARKER
 from mailha.products.catalog import PRODUCTS, in_cluster
 from mailha.products.cyrus import users as cyrus
 from mailha.products.postfix import block_lists
@@ -33,6 +34,7 @@ from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
 from mailha.services.release import read as read_last_run
 from mailha.site import address_files, boot_addresses, reach, service
+from mailha.site.model import backing_disks
 from mailha.site.watch_settings import LINK
 from mailha.sync.cluster import addresses as floating_addresses
 
@@ -99,7 +101,7 @@ def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
                   outdated=config_sync.collect_outdated(machine, cib))
     parts: list[Callable[[], None]] = [lambda: _add_space(machine, cib, facts)]
     if any(resource.agent == mirrors.AGENT for resource in all_resources(cib)):
-        parts.append(lambda: _add_mirrors(machine, facts))
+        parts.append(lambda: _add_mirrors(machine, cib, facts))
     return _run_collectors(facts, parts)
 
 
@@ -167,10 +169,34 @@ def _add_disks(machine: Machine, cib: Cib, facts: Facts) -> None:
         disk.errors = error_count(machine, kernel_name)
 
 
-def _add_mirrors(machine: Machine, facts: Facts) -> None:
-    """Add the sync state of each DRBD resource."""
+def _add_mirrors(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the sync state of each DRBD resource, and the disks that it lacks."""
+    running = drbd.status(machine, TIMEOUT)
     facts.mirrors = {name: drbd.describe_problem(machine, mirror)
-                     for name, mirror in drbd.status(machine, TIMEOUT).items()}
+                     for name, mirror in running.items()}
+    for resource in all_resources(cib):
+        if resource.agent == mirrors.AGENT:
+            name = resource.value("drbd_resource")
+            if lost := _lost_disks(machine, facts.node, name, running.get(name)):
+                facts.lost_disks[name] = lost
+
+
+def _lost_disks(machine: Machine, node: str, resource: str, mirror: drbd.Mirror | None
+                ) -> LostDisks | None:
+    """Return the disks that DRBD lacks, if any. mirror: None while the resource is stopped."""
+    if mirror and drbd.DISKLESS not in mirror.own:
+        return None
+    lost, text = LostDisks(), machine.files.text(f"/etc/drbd.d/{resource}.res")
+    # Any other resource may have its metadata on another disk.
+    backing = backing_disks(text, [node]).get(node, []) if text.startswith(MARKER) else []
+    for volume, device in enumerate(backing):
+        if mirror and mirror.own[volume:volume + 1] != [drbd.DISKLESS]:
+            continue
+        # 2: no signature, or no readable disk. 8: conflicting signatures.
+        signature = machine.children.run(["blkid", "-p", "-s", "TYPE", "-o", "value", device],
+                                         timeout=TIMEOUT, accept=(0, 2, 8)).stdout.strip()
+        (lost.detached if signature == b"drbd" else lost.dead).append(device)
+    return lost if mirror or lost.dead else None
 
 
 def _fstab(machine: Machine) -> list[tuple[str, str]]:

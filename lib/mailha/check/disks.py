@@ -8,10 +8,11 @@ from typing import Iterable, Iterator
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
-from mailha.check.node import local_disks
+from mailha.check.node import LostDisks, local_disks
 from mailha.cluster import disks
 from mailha.cluster.cib import Resource, all_resources
 from mailha.cluster.constraints import on_same_node, started_after
+from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node import drbd
@@ -21,6 +22,8 @@ from mailha.site.addresses import is_address
 GUARD = "ocf:mailha:fencing-guard"
 
 DOUBLE_MOUNT_HARM = "Two nodes that mount the same disk silently destroy the file system."
+
+NO_COPY_HARM = "If the active node fails, a failover may be impossible."
 
 _WITHOUT_DEVICES = (GUARD, "ocf:heartbeat:Filesystem")
 """Agents that create no block device. Any other agent might make a disk appear when it starts."""
@@ -118,7 +121,17 @@ def _mirrors_out_of_sync(situation: Situation) -> Iterator[Finding]:
     reasons = sorted(((name, reason) for facts in situation.facts.values()
                       for name, reason in facts.mirrors.items() if reason),
                      key=lambda item: item[1].endswith(drbd.STAND_ALONE))
+    explained = set()
+    for node, facts in situation.facts.items():
+        for name, lost in facts.lost_disks.items():
+            explained.add(name)
+            yield _lost_disk(name, node, lost)
     for name, reason in dict(reasons).items():
+        if name in explained and not reason.endswith(drbd.STAND_ALONE):
+            continue
+        if reason.endswith(drbd.DISKLESS) and (node := diskless_node(situation, name)):
+            yield _lost_disk(name, node, LostDisks())
+            continue
         if reason.startswith(drbd.COPIES_DIFFER):
             yield Finding(catalog.MIRROR_DIFFERS, WARNING, f"DRBD's '{name}': {reason}",
                           "One disk contains damaged data, which may be served after a failover.",
@@ -132,7 +145,38 @@ def _mirrors_out_of_sync(situation: Situation) -> Iterator[Finding]:
                 f"'drbdadm status {name}', and run 'drbdadm adjust {name}' there to attach and " \
                 "connect its disk"
         yield Finding(catalog.MIRROR_BEHIND, WARNING, f"DRBD's '{name}': {reason}",
-                      "If the active node fails, a failover may be impossible.", remedy)
+                      NO_COPY_HARM, remedy)
+
+
+def diskless_node(situation: Situation, resource: str) -> str:
+    """Return the node on which DRBD runs without a disk, as this node sees it; or ""."""
+    facts = situation.facts[situation.here]
+    if not facts.mirrors.get(resource, "").endswith(drbd.DISKLESS):
+        return ""
+    if resource in facts.lost_disks:
+        return situation.here
+    others = [node for node in situation.status.nodes if node != situation.here]
+    return others[0] if len(others) == 1 else ""
+
+
+def _lost_disk(resource: str, node: str, lost: LostDisks) -> Finding:
+    """Return the finding about a node that lacks a disk.
+
+    The finding is not limited to that node, because the other one must not go out of service.
+    """
+    replace = f"mailha replace {node}" + " --disk DEVICE" * max(1, len(lost.dead))
+    attach = f"run 'drbdadm adjust {resource}' on {node}"
+    if lost.dead:
+        found = f"the disk {join_names(lost.dead)} on {node} is dead or new"
+        remedy = f"connect a new disk, and run: {replace}"
+    elif lost.detached:
+        found = f"the disk {join_names(lost.detached)} on {node} is only detached"
+        remedy = f"{attach}; if 'dmesg' there shows that the disk is failing: {replace}"
+    else:
+        found = f"{drbd.DISKLESS} on {node}"
+        remedy = f"if the disk is only detached, {attach}; if it is dead or new: {replace}"
+    return Finding(catalog.MIRROR_BEHIND, WARNING, f"DRBD's '{resource}': no second copy: {found}",
+                   NO_COPY_HARM, remedy)
 
 
 def _needs_other_resource(situation: Situation, disk: Resource) -> bool:

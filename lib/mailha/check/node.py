@@ -61,6 +61,18 @@ class Disk:
 
 
 @dataclass
+class LostDisks:
+    """The disks that DRBD lacks on a node. Both lists are empty if setup has not configured it.
+
+    detached: those that still have their metadata.
+    dead: those that are missing, unreadable or new.
+    """
+
+    detached: list[str] = field(default_factory=list)
+    dead: list[str] = field(default_factory=list)
+
+
+@dataclass
 class UnitFacts:
     """A unit of a managed service.
 
@@ -99,6 +111,7 @@ class Facts:
     groups: the groups of each user.
     files: two digests for each path, one with this node's names left in and one with them masked.
     mirrors: for each DRBD resource, why another node could not take it over, or "".
+    lost_disks: for each DRBD resource that lacks a disk on this node.
     addresses: all addresses of the node.
     sources: the fixed addresses from which it reaches the Internet.
     neighbours: the services outside the cluster (see mailha.check.companions), None if unknown.
@@ -136,6 +149,7 @@ class Facts:
     files: dict[str, str] = field(default_factory=dict)
     passwords: Passwords | None = None
     mirrors: dict[str, str] = field(default_factory=dict)
+    lost_disks: dict[str, LostDisks] = field(default_factory=dict)
     addresses: list[str] = field(default_factory=list)
     sources: list[str] = field(default_factory=list)
     certificates: dict[str, float] = field(default_factory=dict)
@@ -175,7 +189,10 @@ class Facts:
         return json.dumps({"format": FORMAT, **asdict(self)}, sort_keys=True)
 
     def quick_part(self) -> Facts:
-        """Return only the facts that collect_quickly() also collects."""
+        """Return only the facts that collect_quickly() also collects.
+
+        lost_disks is left out, because `mailha status` learns the standby's from the comparison.
+        """
         return Facts(self.node, self.time, mirrors=self.mirrors, has_timer=self.has_timer,
                      probe=self.probe, space=self.space, sync=self.sync, outdated=self.outdated)
 

@@ -22,6 +22,7 @@ does not change with every reading."""
 STATUS = ("drbdsetup", "status", "all", "--statistics")
 
 UP_TO_DATE = "UpToDate"
+DISKLESS = "Diskless"
 
 STAND_ALONE = "StandAlone"
 """The connection state in which DRBD no longer tries to connect, for example after a split

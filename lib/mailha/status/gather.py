@@ -12,7 +12,7 @@ import os
 from typing import NamedTuple
 
 from mailha.alerts import records
-from mailha.check import flow, safety, services, watch_settings, watchdog
+from mailha.check import disks, flow, safety, services, watch_settings, watchdog
 from mailha.check.cluster import Situation
 from mailha.common import errors
 from mailha.findings import catalog
@@ -98,8 +98,11 @@ def refresh(machine: Machine, view: View, settings: WatchSettings, *, by_hand: b
     probe.run(machine, view.service, settings, by_hand=by_hand)
     _record_serving(machine)
     last = comparison.read(machine)
+    situation = view.situation
+    lacks_disk = any(disks.diskless_node(situation, name)
+                     for name in situation.facts[situation.here].mirrors)
     if by_hand or last is None or last.is_due(machine.clock.wall(), view.layout, settings.ignored) \
-            or reach.has_failed_since(machine, last.time):
+            or lacks_disk or reach.has_failed_since(machine, last.time):
         comparison.run(machine, view.service)
 
 
@@ -149,13 +152,16 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     watch_facts = watch_settings.collect(machine)
     recorded = [finding for finding in (compared.findings if compared else ())
                 if (finding.kind, finding.node) != (catalog.WATCH_SETTINGS, situation.here)]
+    current = safety.cluster_findings(situation)
+    if any(finding.kind is catalog.MIRROR_BEHIND for finding in recorded):
+        # Only the comparison knows whether the standby's disk is dead.
+        current = [finding for finding in current if finding.kind is not catalog.MIRROR_BEHIND]
     last_backup = backups.part(
         [watch_facts.backup, last.backup if last else None],
         backups.known_since(situation, service, compared), settings.ignored, now)
     findings = [finding for finding in dict.fromkeys([
         *services.find_restart_after_failure(situation, service, now, GRACE_PERIOD),
-        *safety.cluster_findings(situation),
-        *watch_settings.find_problems({situation.here: watch_facts}), *recorded,
+        *current, *watch_settings.find_problems({situation.here: watch_facts}), *recorded,
         *backups.findings(last_backup),
         *served.findings(schedule.read(situation.cib), history.last_skipped_run(machine), now)])
         if finding.check not in settings.ignored]

@@ -7,7 +7,7 @@ import time
 from typing import Iterable, Sequence
 
 from mailha.alerts import delivery
-from mailha.check import space, watchdog
+from mailha.check import disks, space, watchdog
 from mailha.check.cluster import Situation
 from mailha.check.flow import ENABLE_TIMER_COMMAND
 from mailha.cluster import mirrors, quorum
@@ -154,9 +154,10 @@ def copy(situation: Situation) -> CopyPart:
     if not any(resource.agent == mirrors.AGENT for resource in all_resources(situation.cib)):
         return CopyPart(OK, "not needed: the nodes share the disk")
     states = situation.facts[situation.here].mirrors
-    problem = next(filter(None, states.values()), "")
-    if problem:
-        return CopyPart(WARNING, f"DRBD: {problem}", is_mirrored=True)
+    for name, problem in states.items():
+        if problem:
+            node = disks.diskless_node(situation, name)
+            return CopyPart(WARNING, f"DRBD: {problem}{node and f' on {node}'}", is_mirrored=True)
     return CopyPart(OK, "DRBD: both copies are up to date", is_mirrored=True) if states \
         else CopyPart(text="DRBD is not running on this node", is_mirrored=True)
 

@@ -106,6 +106,18 @@ def read_block(machine: Machine, path: str, number: int = 0) -> str:
         return buffer[:length].hex()
 
 
+@remote("blocks.is_claimed")
+def is_claimed(machine: Machine, path: str) -> bool:
+    """Return True if the kernel uses a disk or one of its partitions. Raises errors.Failed."""
+    try:
+        os.close(os.open(path, os.O_RDONLY | os.O_EXCL | os.O_CLOEXEC))
+    except OSError as error:
+        if error.errno == errno.EBUSY:
+            return True
+        raise errors.Failed(f"cannot open {path}: {error.strerror}") from None
+    return False
+
+
 @remote("blocks.overwrite_start")
 def overwrite_start(machine: Machine, path: str, size: int, data: str = "") -> None:
     """Write `size` bytes to a disk: the hexadecimal data, and then zeros. Raises errors.Failed."""

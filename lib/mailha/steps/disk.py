@@ -126,7 +126,7 @@ def free_disks(host: Node, shared: Collection[str] = ()) -> dict[str, str]:
     shared: the disks that both machines see, which are left out.
     """
     rows = _lsblk(host, "--bytes", "--output", "NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO")
-    shared_devices = _resolve(host, shared)
+    shared_devices = resolve(host, shared)
     links = _persistent_names(host)
     free = {}
     for row in sorted(filter(_is_free, _leaves(rows)), key=lambda row: -int(row["size"])):
@@ -184,12 +184,12 @@ def _persistent_names(host: Node) -> dict[str, list[str]]:
     """Return the persistent names in /dev/disk/by-id of each device."""
     paths = [f"{BY_ID}/{name}" for name in host.names(BY_ID)]
     links: dict[str, list[str]] = {}
-    for path, target in zip(paths, _resolve(host, paths)):
+    for path, target in zip(paths, resolve(host, paths)):
         links.setdefault(target, []).append(path)
     return links
 
 
-def _resolve(host: Node, paths: Collection[str]) -> list[str]:
+def resolve(host: Node, paths: Collection[str]) -> list[str]:
     """Return the device to which each path leads."""
     return host.run(["readlink", "-m", *paths]).splitlines() if paths else []
 
@@ -278,6 +278,16 @@ def require_free(hosts: Sequence[Node], disk: str) -> None:
                 f"{disk} is mounted on {host.name} at {where.splitlines()[0]}",
                 remedy="unmount it there",
             )
+
+
+def require_unused(host: Node, disk: str) -> None:
+    """Raise errors.Failed if a local disk is missing, or if anything uses it or a part of it."""
+    require_free([host], disk)
+    if host.call(blocks.is_claimed, path=disk):
+        raise errors.Failed(
+            f"{disk} on {host.name} is in use by a file system, swap, LVM, RAID or DRBD",
+            remedy=f"'lsblk {disk}' there shows by what; specify another disk",
+        )
 
 
 def signature(host: Node, disk: str) -> str:

@@ -7,6 +7,7 @@ creates and fills the resource. After that only Pacemaker starts it and chooses 
 
 from __future__ import annotations
 
+import math
 import re
 import secrets
 from typing import Mapping, Sequence
@@ -105,6 +106,17 @@ def release(host: Node) -> tuple[int, int]:
 def devices(count: int) -> list[str]:
     """Return the names of the mirrored disks."""
     return [f"/dev/drbd{volume}" for volume in range(count)]
+
+
+def size_with_metadata(size: int) -> int:
+    """Return the size of the smallest disk that holds a mirrored disk. Both are in bytes."""
+    total = 0
+    while True:
+        # The superblock and the activity log take 36 KiB, and the bitmap 4 KiB for each 128 MiB.
+        needed = size + (36 << 10) + math.ceil(total / (128 << 20)) * (4 << 10)
+        if needed == total:
+            return total
+        total = needed
 
 
 def render_resource(

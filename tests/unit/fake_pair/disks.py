@@ -35,12 +35,14 @@ class Medium:
     files: a real directory for the files of its file system.
     start: the first block, in hexadecimal.
     end: the last block, in which DRBD keeps a random number.
+    metadata: the disk state in DRBD's metadata; "" if there is none.
     """
 
     size: int
     files: Path
     start: str = ""
     end: str = ""
+    metadata: str = ""
     tags: dict[str, str] = field(default_factory=dict)
     file_system_size: int = 0
 
@@ -220,7 +222,11 @@ def resize_map(machine, command):
 @program("blkid", "-p")
 def probe(machine, command):
     disk = machine.disks.get(command.arguments[-1])
-    if disk is None or not disk.medium.tags:
+    if disk is None or not disk.is_readable:
+        return 2
+    if disk.medium.metadata and command.value("-s") == "TYPE":
+        return "drbd"
+    if not disk.medium.tags:
         return 2
     if command.has("export"):
         return "".join(f"{tag}={value}\n" for tag, value in disk.medium.tags.items())
@@ -272,6 +278,12 @@ def read_block(machine, path, number=0):
     return disk.medium.end.encode().hex() if number else disk.medium.start
 
 
+@remote("blocks.is_claimed")
+def is_claimed(machine, path):
+    users = [disk.path for disk in machine.disks.values() if machine.disks[path] in disk.parents]
+    return bool(users or mount_points(machine, path))
+
+
 @remote("blocks.read_speed")
 def read_speed(machine, path, mebibytes):
     return None
@@ -279,7 +291,9 @@ def read_speed(machine, path, mebibytes):
 
 @program("wipefs", "--all")
 def wipe(machine, command):
-    _unmounted_medium(machine, command.arguments[-1]).erase()
+    medium = _unmounted_medium(machine, command.arguments[-1])
+    medium.erase()
+    medium.metadata = ""
 
 
 @program("mkfs.ext4")

@@ -16,7 +16,7 @@ from fake_pair import disks
 from fake_pair.registry import on, program, script
 
 from mailha.cluster.mirrors import AGENT
-from mailha.node.drbd import STATUS, UP_TO_DATE
+from mailha.node.drbd import DISKLESS, STATUS, UP_TO_DATE
 from mailha.pair.node import ProgramResult
 from mailha.site.model import backing_disks
 from mailha.steps import drbd
@@ -31,7 +31,7 @@ DOWN = "down, never synchronised"
 class Copy:
     """One node's side of the resource.
 
-    disk: the state in the metadata; "" if there is none.
+    disk: the state in the metadata; "" if there is none; DISKLESS after detach().
     is_suspended: True while the handler runs, on a primary that has lost its peer.
     """
 
@@ -58,6 +58,7 @@ def add_mirror(machine, site):
         paths.append(f"/dev/{group}/mailha")
         machine.disks[paths[-1]].medium.format()
         machine.disks[paths[-1]].medium.end = f"metadata {number} of {machine.name}"
+        machine.disks[paths[-1]].medium.metadata = UP_TO_DATE
     nodes = (machine.pair.alice, machine.pair.bob)
     cards = tuple(NetworkCard("eth0", IPv4Interface(f"{node.address}/24")) for node in nodes)
     link = CommonNetwork(cards[0].interface.network, cards)
@@ -79,12 +80,12 @@ def _replicate(source):
         return
     for device in _backing(source):
         peer.disks[device].medium = source.disks[device].medium
-    if peer.drbd.disk != UP_TO_DATE:
+    if peer.drbd.disk not in (UP_TO_DATE, DISKLESS):
         source.clock.after(SYNC_TIME, lambda: _finish_sync(source.drbd, peer.drbd))
 
 
 def _finish_sync(source, target):
-    if source.is_up and target.is_up:
+    if source.is_up and target.is_up and target.disk != DISKLESS:
         target.disk = source.disk
 
 
@@ -152,10 +153,34 @@ def backing_disk(machine, command):
 @program("drbdadm", "create-md", "--force")
 @program("drbdadm", "--", "--force", "wipe-md")
 def write_metadata(machine, command):
-    if machine.drbd.is_up:
+    if machine.drbd.is_up and machine.drbd.disk != DISKLESS:
         return recorded("in sync", "bob", "drbdadm create-md --force mail")
-    machine.drbd.disk = "Inconsistent" if command.has("create-md") else ""
+    state = "Inconsistent" if command.has("create-md") else ""
+    for disk in _backing(machine).values():
+        disk.medium.metadata = state
+    if not machine.drbd.is_up:
+        machine.drbd.disk = state
     return 0
+
+
+def detach(machine):
+    """Take the disks away from a running DRBD, as it does itself after an I/O error."""
+    machine.drbd.disk = DISKLESS
+    for device, disk in _backing(machine).items():
+        machine.disks[device].parents = []
+        disk.medium.metadata = "Outdated"
+
+
+@program("drbdadm", "attach")
+@program("drbdadm", "adjust")
+def attach(machine, command):
+    for device, disk in _backing(machine).items():
+        if not disk.medium.metadata:
+            return recorded("disk of standby new", "bob", f"drbdadm {command.arguments[0]} mail")
+        assert disk.medium.metadata != UP_TO_DATE, "DRBD could copy from this disk"
+        machine.disks[device].parents = [disk]
+    machine.drbd.disk = "Inconsistent"
+    return _replicate(machine.other)
 
 
 @on("start", AGENT)

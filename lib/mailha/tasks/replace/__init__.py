@@ -3,4 +3,4 @@
 
 from mailha.tasks import HelpLine
 
-HELP = HelpLine("replace a node with a new machine", "after a failure", position=1)
+HELP = HelpLine("replace a node, or a dead disk below DRBD", "after a failure", position=1)

@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha replace``: replace a node with a freshly installed machine."""
+"""``mailha replace``: replace a node with a freshly installed machine, or a disk below DRBD."""
 
 from __future__ import annotations
 
 import argparse
-from typing import Iterator, NamedTuple
+import contextlib
+from typing import Iterator, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node import documents
+from mailha.node.drbd import DISKLESS
 from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.keys import authorize_peer
@@ -17,12 +19,12 @@ from mailha.pair.node import Node, local
 from mailha.site import model
 from mailha.site.replacement import RECORD, Replacement, unfinished_replacement
 from mailha.status.gather import View
-from mailha.steps import proofs
+from mailha.steps import drbd, proofs
 from mailha.steps.standby import standby_changes
 from mailha.steps.step import Step
 from mailha.sync import peers
 from mailha.tasks import arguments, joining, preflight, roles, task, unfinished, unit
-from mailha.tasks.replace import plan
+from mailha.tasks.replace import new_disk, plan
 from mailha.tasks.replace.steps import digests
 
 DESCRIPTION = """\
@@ -30,7 +32,10 @@ Replace NODE with a new machine, without downtime. Run the command on the remain
 install the new machine with the same operating system, name and addresses as the old one. It needs
 the mailha package, and either the shared disk or a free disk for DRBD. The new machine then
 receives the users, packages and configuration, is restarted once to test its fencing, and joins the
-cluster. The old machine's keys stop working."""
+cluster. The old machine's keys stop working.
+
+If NODE is online, --disk replaces only its dead disk below DRBD. Run that on either node. DRBD
+fills the new disk from the other node, while the mail keeps running."""
 
 NO_TERMINAL_REMEDY = "run the command in a terminal"
 
@@ -61,9 +66,40 @@ class CheckedReplacement(NamedTuple):
         ]
 
 
+class TypedWords:
+    """The warnings that the administrator has confirmed by typing a word; see plan.Confirm."""
+
+    def __init__(self, terminal: Terminal, options: argparse.Namespace) -> None:
+        self._terminal = terminal
+        self._options = options
+        self._words: list[str] = []
+
+    @property
+    def has_waited(self) -> bool:
+        """True if the command has asked anything, so that its checks may be out of date."""
+        return bool(self._words) or not self._options.yes
+
+    def ask(self, warning: str, word: str) -> None:
+        """Show a warning. Raises errors.Failed unless the administrator types the word."""
+        self._terminal.warn(warning)
+        if (
+            not self._options.dry_run
+            and questions.read(f"type '{word}' to continue: ", NO_TERMINAL_REMEDY) != word
+        ):
+            raise errors.Failed(f"that is not '{word}', so nothing was changed")
+        self._words.append(word)
+
+    def require(self, warning: str, word: str) -> None:
+        """Raise errors.Failed unless the administrator has typed the word before."""
+        if word not in self._words:
+            task.require_shown([], [warning])
+
+
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
-    parser.add_argument("node", metavar="NODE", help="the node to replace")
+    parser.add_argument(
+        "node", metavar="NODE", help="the node to replace, or the node with the dead disk"
+    )
     parser.add_argument(
         "--bmc",
         metavar="ADDRESS",
@@ -81,8 +117,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
         metavar="DEVICE",
         action="append",
         default=[],
-        help="with DRBD: its disk, partition or volume group, which is erased "
-        "(default: the same name as before); repeat for each mirrored disk",
+        help="with DRBD: its new disk, partition or volume group, which is erased (default for a "
+        "new machine: the same name as before); repeat for each new disk",
     )
     arguments.add_task_options(parser)
 
@@ -93,16 +129,35 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Replace the node. Raises errors.Failed."""
+    """Replace the node or its disk. Raises errors.Failed."""
 
     def is_same(words: list[str]) -> bool:
         node = roles.node_named(_read_view(machine), options.node)
         return words[:1] == [node] and _hardware_options(options) in ([], words[1:])
 
     if options.in_unit:
-        unit.run_steps(machine, lambda: _steps(machine, options.node), terminal.line)
+        with contextlib.ExitStack() as logins:
+            unit.run_steps(machine, lambda: _steps(machine, options, logins), terminal.line)
     elif not task.follow_if_running(machine, terminal, options, is_same):
-        _ask_and_start(machine, terminal, options, _read_view(machine))
+        view = _read_view(machine)
+        if _is_only_disk(machine, options, view):
+            _replace_disks(machine, terminal, options, roles.node_named(view, options.node))
+        else:
+            _ask_and_start(machine, terminal, options, view)
+
+
+def _is_only_disk(machine: Machine, options: argparse.Namespace, view: View) -> bool:
+    """Return True if the command line asks for a new disk in a machine that stays."""
+    node = roles.node_named(view, options.node)
+    if not options.disk or options.bmc or options.plug:
+        return False
+    if node not in view.situation.status.online or unfinished_replacement(machine):
+        return False
+    if not _joined_at(machine, view, node):
+        return True
+    # The same command line resumes the final waits for a new machine, unless its disk has died.
+    mirror = drbd.status(local(machine))
+    return mirror is not None and DISKLESS in mirror.peer
 
 
 def _hardware_options(options: argparse.Namespace) -> list[str]:
@@ -126,13 +181,20 @@ def _read_view(machine: Machine) -> View:
         ) from None
 
 
-def _steps(machine: Machine, node: str) -> Iterator[Step]:
-    """Yield the steps of the replacement that _ask_and_start() has saved."""
-    planned, here = unfinished_replacement(machine), local(machine)
+def _steps(
+    machine: Machine, options: argparse.Namespace, logins: contextlib.ExitStack
+) -> Iterator[Step]:
+    """Yield the steps that the administrator has confirmed."""
+    node, planned, here = options.node, unfinished_replacement(machine), local(machine)
     site = model.read(here)
     if planned:
         new_pair = plan.pair_with(site, here, _new_machine(machine, planned))
         yield from plan.steps(machine, new_pair, planned)
+    elif options.disk:
+        pair = logins.enter_context(_pair_for_disks(machine, node))
+        steps = new_disk.steps(pair, new_disk.assign(pair, options.disk))
+        task.require_shown(unit.read_record(machine).outline, task.outline(steps))
+        yield from steps
     elif _joined_at(machine, _read_view(machine), node):
         yield from plan.final_waits(machine, site, node)
     else:
@@ -161,32 +223,18 @@ def _ask_and_start(
     machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
 ) -> None:
     """Run the checks, ask for confirmation, save the plan, and start mailha-task.service."""
-    confirmed: list[str] = []
-
-    def confirm(warning: str, word: str) -> None:
-        terminal.warn(warning)
-        if (
-            not options.dry_run
-            and questions.read(f"type '{word}' to continue: ", NO_TERMINAL_REMEDY) != word
-        ):
-            raise errors.Failed(f"that is not '{word}', so nothing was changed")
-        confirmed.append(word)
-
-    def require_confirmed(warning: str, word: str) -> None:
-        if word not in confirmed:
-            task.require_shown([], [warning])
-
+    typed = TypedWords(terminal, options)
     node, here = roles.node_named(view, options.node), local(machine)
     if joined := _joined_at(machine, view, node):
         _resume_waits(machine, terminal, options, node, joined)
         return
-    shown = _check(machine, terminal, options, view, confirm)
+    shown = _check(machine, terminal, options, view, typed.ask)
     new_pair, planned, pair = shown.new_pair, shown.planned, shown.new_pair.pair
 
     def prepare() -> None:
         current = shown
-        if confirmed or not options.yes:
-            current = _check(machine, terminal, options, _read_view(machine), require_confirmed)
+        if typed.has_waited:
+            current = _check(machine, terminal, options, _read_view(machine), typed.require)
             task.require_shown(shown.outline, current.outline)
         for subject in current.given_up:
             proofs.record(pair.standby, subject)
@@ -200,6 +248,57 @@ def _ask_and_start(
     if task.confirm_plan(terminal, options, _introduction(new_pair, planned), steps):
         task.launch(machine, terminal, ["replace", node, *_hardware_options(options)], prepare)
         _show_next_steps(terminal, pair.site, node)
+
+
+@contextlib.contextmanager
+def _pair_for_disks(machine: Machine, node: str) -> Iterator[model.Pair]:
+    """Log in to the other node, and yield the result of new_disk.pair_for()."""
+    view, here = _read_view(machine), local(machine)
+    site = new_disk.require_possible(view, here, node)
+    with access.other_node(machine, roles.other_node(view, view.situation.here)) as other:
+        source, target = (other, here) if node == view.situation.here else (here, other)
+        yield new_disk.pair_for(site, source, target)
+
+
+def _check_disks(
+    pair: model.Pair, answers: Sequence[str], confirm: plan.Confirm
+) -> tuple[list[Step], list[str]]:
+    """Return the steps, and the contents that were given up. Raises errors.Failed."""
+    new_disks, given_up = new_disk.assign(pair, answers), []
+    for new in new_disks:
+        given_up += plan.check_disk(pair, new.answer, new.size, confirm)
+    return new_disk.steps(pair, new_disks), given_up
+
+
+def _replace_disks(
+    machine: Machine, terminal: Terminal, options: argparse.Namespace, node: str
+) -> None:
+    """Check the new disks of an online node, ask for confirmation, and start the unit."""
+    typed = TypedWords(terminal, options)
+    with _pair_for_disks(machine, node) as pair:
+        steps, given_up = _check_disks(pair, options.disk, typed.ask)
+        if all(step.done() for step in steps):
+            terminal.say(f"DRBD already uses that disk on {node}, and both copies are up to date.")
+            return
+        introduction = (
+            f"DRBD copies the mail from {pair.active.name} to the new disk of "
+            f"{pair.standby.name}. The mail service keeps running."
+        )
+        if not task.confirm_plan(terminal, options, introduction, steps):
+            return
+    shown = task.outline(steps)
+
+    def prepare() -> None:
+        if typed.has_waited:
+            with _pair_for_disks(machine, node) as pair:
+                current, contents = _check_disks(pair, options.disk, typed.require)
+                task.require_shown(shown, task.outline(current))
+                for subject in contents:
+                    if subject not in given_up:
+                        task.require_shown([], ["the contents of the disk have changed"])
+                    proofs.record(pair.standby, subject)
+
+    task.launch(machine, terminal, ["replace", node, *_hardware_options(options)], prepare, shown)
 
 
 def _resume_waits(

@@ -64,7 +64,7 @@ from mailha.tasks.replace.steps import (
     WaitForCopy,
     WaitForNode,
     backing_sizes,
-    require_other_disk,
+    require_spare_disk,
 )
 
 MANUAL_REMEDY = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
@@ -100,7 +100,8 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
         raise errors.Failed(
             f"{node} is online",
             remedy=f"run 'mailha maintenance on {node}', shut it down, and install "
-            "the new machine with its name and addresses",
+            "the new machine with its name and addresses; to replace only a disk below DRBD, "
+            "add --disk",
         )
     if view.active != here:
         raise errors.Failed(
@@ -259,32 +260,42 @@ def choose_disks(
         return chosen, []
     given_up = []
     for answer, size in zip(chosen, sizes):
-        device = disk.device(answer)
-        if not disk.exists(new, device) and answer not in disk.volume_groups(new):
-            free = "; ".join(
-                f"{name} ({description})" for name, description in disk.free_disks(new).items()
-            )
-            raise errors.Failed(
-                f"{new.name} has no disk or volume group {answer}",
-                remedy=f"specify a disk of {size >> 20} MiB with --disk; "
-                f"available: {free or 'none'}",
-            )
-        if (room := disk.capacity(new, answer)) < size:
-            raise errors.Failed(
-                f"{answer} on {new.name} has {room >> 20} MiB, but the mail needs {size >> 20} MiB",
-                remedy="specify a larger disk with --disk",
-            )
-        if disk.exists(new, device):
-            require_other_disk(pair, device)
-            disk.require_free([new], device)
-            if content := disk.describe_contents(new, device, "", disk.SCAN_SECONDS):
-                given_up.append(proofs.disk_contents(new, device))
-                confirm(
-                    f"{device} on {new.name} holds {content}, and all of it would be lost. If "
-                    f"the old {new.name} had mail that {pair.active.name} lacks, save it first",
-                    device,
-                )
+        given_up += check_disk(pair, answer, size, confirm)
     return chosen, given_up
+
+
+def check_disk(pair: Pair, answer: str, size: int, confirm: Confirm) -> list[str]:
+    """Raise errors.Failed unless a disk of the standby can hold a copy of `size` bytes.
+
+    Return the contents that were given up; see mailha.steps.proofs. Changes nothing.
+    """
+    new, device = pair.standby, disk.device(answer)
+    if not disk.exists(new, device) and answer not in disk.volume_groups(new):
+        free = "; ".join(
+            f"{name} ({description})" for name, description in disk.free_disks(new).items()
+        )
+        raise errors.Failed(
+            f"{new.name} has no disk or volume group {answer}",
+            remedy=f"specify a disk of {size >> 20} MiB with --disk; available: {free or 'none'}",
+        )
+    if (room := disk.capacity(new, answer)) < size:
+        raise errors.Failed(
+            f"{answer} on {new.name} has {room >> 20} MiB, but the mail needs {size >> 20} MiB",
+            remedy="specify a larger disk with --disk",
+        )
+    if not disk.exists(new, device):
+        return []
+    require_spare_disk(pair, device)
+    content = disk.describe_contents(new, device, "", disk.SCAN_SECONDS)
+    if not content or disk.may_erase(new, device):
+        return []
+    given_up = proofs.disk_contents(new, device)
+    confirm(
+        f"{device} on {new.name} holds {content}, and all of it would be lost. If it has mail "
+        f"that {pair.active.name} lacks, save that first",
+        device,
+    )
+    return [given_up]
 
 
 def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dict[str, str]:
@@ -429,7 +440,7 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
 
 def final_waits(machine: Machine, site: Site, node: str) -> list[Step]:
     """Return the steps that remain when the new node is in service, and RECORD is gone."""
-    result: list[Step] = [WaitForCopy(machine, node)] if site.mirror else []
+    result: list[Step] = [WaitForCopy(local(machine), node)] if site.mirror else []
     return [*result, WaitForSync(machine, site.sync)]
 
 

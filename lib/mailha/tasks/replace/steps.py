@@ -224,12 +224,8 @@ class CreateEmptyCopy(Step):
         )
         drbd.require_disks(self.node, resource, self._devices)
         self.node.attempt(["drbdadm", "down", drbd.NAME])  # a new machine has no such resource
-        for answer, device, size in zip(self._disks, self._devices, backing_sizes(self._pair)):
-            if not answer.startswith("/"):
-                disk.make_volume(self.node, answer, size + (1 << 20) - 1)
-            require_other_disk(self._pair, device)
-            disk.require_free([self.node], device)
-            disk.erase(self.node, device)
+        for answer, size in zip(self._disks, backing_sizes(self._pair)):
+            erase_for_copy(self._pair, answer, size)
         active.rewrite(drbd.FILE, resource)
         rsync(
             active,
@@ -241,13 +237,33 @@ class CreateEmptyCopy(Step):
         drbd.create_metadata(self.node, resource)
 
 
+def erase_for_copy(pair: Pair, answer: str, size: int) -> None:
+    """Erase a disk of the standby. In a volume group, first create a volume of `size` bytes."""
+    node, device = pair.standby, disk.device(answer)
+    if not answer.startswith("/"):
+        disk.make_volume(node, answer, size + (1 << 20) - 1)
+    require_spare_disk(pair, device)
+    disk.erase(node, device)
+
+
+def require_spare_disk(pair: Pair, device: str) -> None:
+    """Raise errors.Failed if one of the nodes uses a disk of the standby."""
+    node, sbd_disk = pair.standby, pair.site.sbd_disk
+    disk.require_unused(node, device)
+    require_other_disk(pair, device)
+    if sbd_disk and disk.resolve(node, [device]) == disk.resolve(node, [sbd_disk]):
+        raise errors.Failed(
+            f"{device} on {node.name} is the sbd disk", remedy="specify another disk with --disk"
+        )
+
+
 def backing_sizes(pair: Pair) -> list[int]:
     """Return the size in bytes of each backing disk of the active node."""
     return [disk.capacity(pair.active, device) for device in pair.site.backing[pair.site.active]]
 
 
 def require_other_disk(pair: Pair, device: str) -> None:
-    """Raise errors.Failed if a disk of the new machine is a backing disk of the active node.
+    """Raise errors.Failed if a disk of the standby is a backing disk of the active node.
 
     The check only reads: it compares the last block of the disks. That block is unique, because
     DRBD has written a random number into it.
@@ -257,7 +273,7 @@ def require_other_disk(pair: Pair, device: str) -> None:
         raise errors.Failed(
             f"{device} on {pair.standby.name} is the disk on which "
             f"{pair.active.name} has the only copy of the mail",
-            remedy="specify a disk on the new machine with --disk",
+            remedy=f"specify a local disk of {pair.standby.name} with --disk",
         )
 
 
@@ -353,18 +369,23 @@ class FinishReplacement(Step):
         remove_keys(self._pair.nodes)
 
 
-class WaitForCopy(ClusterStep):
-    """Wait until DRBD has filled the disks of a node."""
+class WaitForCopy(Step):
+    """Wait until DRBD has filled the disks of the node `name` from those of `source`."""
 
     title = "wait until DRBD has copied the whole disk; no failover is possible until then"
 
-    def __init__(self, machine: Machine, name: str) -> None:
-        super().__init__(machine)
+    def __init__(self, source: Node, name: str) -> None:
+        super().__init__(source)
         self._name = name
 
     def done(self) -> bool:
         """Return True if both copies are up to date."""
-        return not drbd.why_behind(self.node)
+        mirror = drbd.status(self.node)
+        return mirror is not None and not mirror.why_behind
+
+    def progress(self) -> str:
+        """Return how much DRBD has copied."""
+        return drbd.why_behind(self.node)
 
     def apply(self) -> None:
         """Wait while the copy makes progress."""
@@ -374,8 +395,9 @@ class WaitForCopy(ClusterStep):
 
         while not self.done():
             if not wait_until(drbd.CONNECT_TIMEOUT, lambda: is_copying() or self.done()):
+                reason = drbd.why_behind(self.node) or f"it has stopped on {self.node.name}"
                 raise errors.Failed(
-                    f"DRBD is not copying the disk to {self._name}: {drbd.why_behind(self.node)}",
+                    f"DRBD is not copying the disk to {self._name}: {reason}",
                     remedy=f"see 'dmesg' there, and check that the firewall allows TCP {drbd.PORT}",
                 )
             wait_until(TIMEOUT, lambda: not is_copying())
