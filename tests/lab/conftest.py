@@ -21,7 +21,7 @@ import pytest
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lab"))
 
 # A failed assertion in a helper shows its values, as in a test.
-pytest.register_assert_rewrite("bare_machines", "drbd_pair", "journeys", "mirrored",
+pytest.register_assert_rewrite("bare_machines", "dead_disks", "drbd_pair", "journeys", "mirrored",
                                "newer_packages", "watchdog_setup")
 
 import agent_node  # noqa: E402
