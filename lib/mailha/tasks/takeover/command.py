@@ -19,7 +19,7 @@ DESCRIPTION = """\
 Start the mail services on this node when the other node has died together with its BMC, or did not
 boot. The other node is fenced if possible. Otherwise you must check that it is off, and type its
 name; --yes does not skip that. The command refuses if the other node responds in any way.
-On the active node of a pair with DRBD, it ends the suspension of writes after the standby has died."""
+With DRBD, it also ends the active node's wait for a dead standby."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
