@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+import dead_disks
 import runbooks
 from bare_machines import wait_for_end_of_fencing
 from dovecot_site import PASSWORD
@@ -141,6 +142,13 @@ def test_split_brain_after_a_power_cut_loses_no_message(lab, node, traffic):
     runbooks.run(lab, node, "requeue", MANUAL)
     traffic.wait_for_all()
     runbooks.run(lab, node, "remove", MANUAL)
+
+
+@pytest.mark.parametrize("stage", [
+    dead_disks.replace_disk_of_standby, dead_disks.replace_disk_of_active_node,
+    dead_disks.replace_disk_after_reboot, dead_disks.replace_disk_by_hand])
+def test_dead_disk_is_replaced(lab, traffic, stage):
+    stage(lab, traffic)
 
 
 def test_update_reboots_both_nodes(lab, node, traffic):
