@@ -7,7 +7,7 @@ import runbooks
 COPY = "/var/backups/split-brain"
 
 WRITE_AND_CRASH = """mkfs.ext4 -q -F /dev/live; mount -o "$1" /dev/live /mnt
-echo acknowledged >/mnt/message; sync /mnt/message /mnt
+echo acknowledged | dd of=/mnt/message conv=fsync
 dd if=/dev/live of="$2" bs=1M iflag=direct conv=fsync; umount /mnt"""
 """Copies what a power cut would leave on a disk: no block that is only in the cache."""
 
