@@ -1,15 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The commands that save a DRBD copy, on a real disk. The journey `drbd` has the whole runbook."""
 
+import shutil
+
 import pytest
 import runbooks
 
 COPY = "/var/backups/split-brain"
-
-WRITE_AND_CRASH = """mkfs.ext4 -q -F /dev/live; mount -o "$1" /dev/live /mnt
-echo acknowledged | dd of=/mnt/message conv=fsync
-dd if=/dev/live of="$2" bs=1M iflag=direct conv=fsync; umount /mnt"""
-"""Copies what a power cut would leave on a disk: no block that is only in the cache."""
 
 RECORD_MOUNT = """#!/bin/sh
 echo "$@" >/root/mount
@@ -26,7 +23,11 @@ def test_saved_copy_has_the_mail_that_was_only_in_the_journal(machines, options)
         machines.add_disk(device, [alice])
     alice.write("/root/bin/drbdadm", f"#!/bin/sh\necho {disk}\n", 0o755)
     alice.write("/root/bin/mount", RECORD_MOUNT, 0o755)
-    alice.node.script(WRITE_AND_CRASH, options, disk)
+    alice.sh(f"mkfs.ext4 -q -F /dev/live; mount -o {options} /dev/live /mnt")
+    alice.sh("echo acknowledged | dd of=/mnt/message conv=fsync")
+    # This is what a power cut leaves. A read of the device would write its cache first.
+    shutil.copyfile(alice.sandbox.scratch / "live", alice.sandbox.scratch / "local")
+    alice.sh("umount /mnt")
     before = alice.sh(f"sha256sum {disk}")
 
     assert alice.sh(SAVE).split()[-1] == "saved"

@@ -88,3 +88,7 @@ def test_status_shows_why_a_mirror_is_behind(peer, behind):
     mirrors = parse(STATUS.format(peer))
     assert {name: mirror.why_behind for name, mirror in mirrors.items()} == {
         "mail": behind, "other": "not connected"}
+
+
+def test_drbd_9_names_the_state_stand_alone():
+    assert parse(STATUS.replace("Connecting", "StandAlone"))["other"].why_behind == "StandAlone"
