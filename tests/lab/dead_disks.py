@@ -36,16 +36,19 @@ def replace_disk_of_standby(lab, traffic):
     spare = sh(lab, standby, f"truncate -s {size - 4096} {SPARE}; losetup --find --show {SPARE}")
     for device, refusal in (
         ("/dev/ubda", "is mounted on"),
-        ("/dev/ubdb", "is in use by"),
+        ("/dev/ubdb", "holds LVM2_member"),
         (spare, "specify a larger disk"),
     ):
         assert refusal in words(_follow(lab, node, command, device))
     wrong_node = command.replace(standby, node)
     assert "may have the only good copy" in words(_follow(lab, node, wrong_node, VOLUME))
     sh(lab, standby, f"truncate -s {size} {SPARE}; losetup -c {spare}; mkswap {spare}")
+    sh(lab, standby, f"dmsetup create user --table '0 8 linear {spare} 0'")
+    assert "is in use by" in words(_follow(lab, node, command, spare))
+    sh(lab, standby, "dmsetup remove --retry user")
     assert "nothing was changed" in words(_follow(lab, node, command, spare, answer="yes\n"))
     _require_replaced(lab, _follow(lab, node, command, spare, answer=f"{spare}\n"), standby, spare)
-    assert not query(lab, standby, f"grep -rl {VOLUME} /var/lib/drbd /var/lib/mailha /etc/mailha")
+    assert not query(lab, standby, f"grep -rl {VOLUME} /var/lib/drbd /etc/mailha")
     traffic.flows("with the new disk")
 
     sh(lab, standby, "drbdadm detach mail")
@@ -79,7 +82,8 @@ def replace_disk_after_reboot(lab, traffic):
     lab.poweron(standby)
     shows(lab, node, "crm_mon -1", "failed to attach")
     command = _advice(lab, f"{VOLUME} on {standby} is dead or new", r"mailha replace .*")
-    _require_replaced(lab, _follow(lab, node, command, VOLUME), standby, VOLUME)
+    result = _follow(lab, node, command, VOLUME, answer=f"{VOLUME}\n")
+    _require_replaced(lab, result, standby, VOLUME)
     traffic.flows("with the new disk")
     assert _start_of_mail(lab, node) == started
 
