@@ -35,7 +35,7 @@ def replace_disk_of_standby(lab, traffic):
     command = _advice(lab, f"{VOLUME} on {standby} is dead or new", r"mailha replace .*")
     spare = sh(lab, standby, f"truncate -s {size - 4096} {SPARE}; losetup --find --show {SPARE}")
     for device, refusal in (
-        ("/dev/ubda", "is mounted on"),
+        ("/dev/ubda", "is in use by"),
         ("/dev/ubdb", "holds LVM2_member"),
         (spare, "specify a larger disk"),
     ):

@@ -232,7 +232,7 @@ def test_unsuitable_disks_are_refused_before_any_change():
     disks.add(pair.bob, "/dev/san", pair.alice.disks[VOLUME].medium)
     for answer, reason in {
         "/dev/sda": "/dev/sda on bob is in use",
-        "/dev/sda1": "/dev/sda1 is mounted on bob at /srv",
+        "/dev/sda1": "/dev/sda1 on bob is in use",
         "/dev/small": "specify a larger disk",
         "/dev/san": "alice has the only copy",
         "/dev/typo": f"available: {NEW}",
@@ -249,6 +249,10 @@ def test_new_disk_need_not_be_as_large_as_the_other_nodes():
     pair.bob.disks[NEW].size = drbd.size_with_metadata(disks.SIZE)
     pair.run(REPLACE)
     assert_is_replaced(pair)
+
+
+def test_size_of_the_metadata_is_that_of_a_real_drbd():
+    assert drbd.size_with_metadata(129982464) == 124 << 20
 
 
 def test_only_the_dead_one_of_two_disks_is_replaced():

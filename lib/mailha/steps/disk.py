@@ -263,14 +263,18 @@ def make_volume(host: Node, answer: str, size: int) -> None:
         allow_erasing(host, device(answer))  # free extents hold the remains of deleted volumes
 
 
+def _require_present(host: Node, disk: str) -> None:
+    if not exists(host, disk):
+        raise _missing_disk_error(host, disk)
+    # A run that was killed may have left its mount behind. If it is busy, the caller reports it.
+    if host.succeeds(["mountpoint", "-q", MOUNT_POINT]):
+        host.attempt(["umount", MOUNT_POINT])
+
+
 def require_free(hosts: Sequence[Node], disk: str) -> None:
     """Raise errors.Failed if a disk is missing or mounted on one of the machines."""
     for host in hosts:
-        if not exists(host, disk):
-            raise _missing_disk_error(host, disk)
-        # A run that was killed may have left its mount behind. If it is busy, findmnt reports it.
-        if host.succeeds(["mountpoint", "-q", MOUNT_POINT]):
-            host.attempt(["umount", MOUNT_POINT])
+        _require_present(host, disk)
         command = ["findmnt", "--noheadings", "--output", "TARGET", "--source", disk]
         where = host.run(command, accept=(0, 1))  # 1: not mounted
         if where:
@@ -282,7 +286,7 @@ def require_free(hosts: Sequence[Node], disk: str) -> None:
 
 def require_unused(host: Node, disk: str) -> None:
     """Raise errors.Failed if a local disk is missing, or if anything uses it or a part of it."""
-    require_free([host], disk)
+    _require_present(host, disk)
     if host.call(blocks.is_claimed, path=disk):
         raise errors.Failed(
             f"{disk} on {host.name} is in use by a file system, swap, LVM, RAID or DRBD",
