@@ -77,7 +77,8 @@ def test_broken_fencing_blocks_starts_but_stops_nothing(cluster: ServingCluster)
 
 
 @pytest.mark.release
-def test_manual_failover_follows_manual_node(cluster: ServingCluster) -> None:
+@pytest.mark.parametrize("is_power_cut", [False, True])
+def test_manual_failover_follows_manual_node(cluster: ServingCluster, is_power_cut: bool) -> None:
     before, after = "bob", "alice"
     stop(cluster)
     cluster.load("manual-changeover/cluster.crm")
@@ -87,16 +88,21 @@ def test_manual_failover_follows_manual_node(cluster: ServingCluster) -> None:
     cluster.mail_is_accepted()
 
     # Follow the runbook.
-    cluster.run_runbook("maintenance.away.pcs", on=after, bob=before)
-    for node in cluster.nodes:
-        cluster.wait_until(f"nothing runs on {node}",
-                           lambda: is_untouched(cluster, node))
+    if is_power_cut:
+        cluster.lab.poweroff(before)
+    else:
+        cluster.run_runbook("maintenance.away.pcs", on=after, bob=before)
+        cluster.wait_until(f"nothing runs on {before}", lambda: is_untouched(cluster, before))
     failure = cluster.await_failure("mysql_guard", "start", node=after, code=5)
-    assert f"only '{before}' may run this" in failure.reason
+    assert f"only '{before}' may run this" in failure.reason and is_untouched(cluster, after)
     cluster.run_runbook("by-hand.name", on=after, alice=after)
     cluster.survivor_runs(after)
     cluster.mail_is_accepted()
-    cluster.run_runbook("maintenance.back.crm", on=after, bob=before)
+    if is_power_cut:
+        cluster.lab.poweron(before)
+        cluster.lab.wait_online()
+    else:
+        cluster.run_runbook("maintenance.back.crm", on=after, bob=before)
     cluster.wait_until_idle()
     cluster.all_run(on=after)
     assert is_untouched(cluster, before)
