@@ -158,8 +158,8 @@ def test_a_typo_is_found_before_the_restart(lab):
     assert result.returncode and "does not open a section: 'SERVICES'" in result.stdout
 
 
-def test_mail_and_logins_work_after_switchover(lab):
-    """The new active node also repairs a mailbox that a power cut has damaged."""
+def test_mail_and_logins_work_after_a_power_cut(lab):
+    """The new active node also repairs a mailbox whose index is torn."""
     message_arrives(lab, "first")
     messages = flagged(lab)
     index = lab.execute("bob", ["/usr/lib/cyrus/bin/mbpath", "-m", f"user.{USERS[0]}"],
@@ -168,8 +168,8 @@ def test_mail_and_logins_work_after_switchover(lab):
     assert log_in(lab).select("INBOX") == ("NO", [b"Mailbox has an invalid format"])
     damaged = findings(lab)["closed-mailbox"]
     assert f"'user.{USERS[0]}'" in damaged["found"] and damaged["node"] == "bob"
-    lab.execute("alice", ["crm_resource", "--resource", "cyrus", "--move", "--node", "alice"],
-                timeout=60)
+    lab.execute("bob", ["sync", index], timeout=60)
+    lab.poweroff("bob")
     wait_for("the login on alice", lambda: place(lab) == "alice" and log_in(lab))
     wait_for("the mailbox", lambda: log_in(lab).select("INBOX")[0] == "OK")
     assert flagged(lab) == messages
