@@ -101,11 +101,12 @@ def test_manual_repairs_a_restore_of_1_2(kopano):
     known = next_numbers(kopano)
     kopano.sh("""cd $files/7/0; mkdir /var/lib/mysql/.before-restore-2027-01-01-120000
         for name in 7.gz 207 407.gz 607; do echo "$name" >$name; touch -d yesterday $name; done
-        echo new >7; echo new >207.gz; ! save""")
+        echo new >7; echo new >207.gz; touch -r 607 607.gz; ! save
+        mv $files /var/lib/kopano/linked; ln -s linked $files""")
     kopano.sh(documented("AUTO_INCREMENT"))
-    kopano.sh(documented("wrong-files", "upgrading.md"))
+    assert "equally old" in kopano.sh(documented("wrong-files", "upgrading.md"))
     kopano.sh(documented("lost+found", "upgrading.md"))
-    assert kopano.sh("ls $files/7/0").split() == ["207.gz", "407.gz", "607", "7"]
+    assert kopano.sh("ls $files/7/0").split() == ["207.gz", "407.gz", "607", "607.gz", "7"]
     *now, name = next_numbers(kopano)
     assert all(new > old + MIN_GAP for old, new in zip(known, now)) and name == 2
     kopano.sh("save")
