@@ -6,6 +6,7 @@
 #     sudo make uninstall               removes the files of "install"
 #     sudo make install-cockpit         the page in Cockpit; uninstall-cockpit removes it
 #     make check                        types, style and the quick unit tests
+#     make test-agents                  the agents' unit tests, without root or network, for a package
 #     make format                       format the new and rewritten Python files
 #     make metadata                     records the public names, and updates their lists in docs/
 #
@@ -49,7 +50,7 @@ proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/consol
     mailha/sync/outdated.py mailha/sync/settings.py \
     -name '*.py' | sort)
 
-.PHONY: all install install-prove install-cockpit uninstall uninstall-cockpit check format metadata
+.PHONY: all install install-prove install-cockpit uninstall uninstall-cockpit check test-agents format metadata
 
 all:
 	@echo "There is nothing to build: sudo make install"
@@ -111,8 +112,8 @@ uninstall-cockpit:
 # Like the removal of a package, this fails while a resource runs here, and removes the guards.
 # It does not remove files that belong to a package.
 uninstall:
-	@if [ -z "$(DESTDIR)" ] && { dpkg -S $(SBINDIR)/mailha || rpm -qf $(SBINDIR)/mailha; } >/dev/null 2>&1; \
-	then echo "mailha was installed from a package: remove it with 'apt remove mailha' or 'dnf remove mailha'" >&2; \
+	@if [ -z "$(DESTDIR)" ] && { dpkg -S $(LIBDIR) || rpm -qf $(LIBDIR); } >/dev/null 2>&1; \
+	then echo "mailha was installed from a package: remove it with 'apt remove mailha-common' or 'dnf remove mailha-common'" >&2; \
 	    exit 1; fi
 	if [ -z "$(DESTDIR)" ] && [ -x $(SBINDIR)/mailha ]; then $(SBINDIR)/mailha removal; fi
 	if [ -z "$(DESTDIR)" ]; then rm -rf /run/mailha; fi
@@ -126,6 +127,10 @@ uninstall:
 
 check:
 	tests/run check
+
+test-agents:
+	$(PYTHON) -B -m pytest -q -p no:cacheprovider -m 'not extended' \
+	    $(sort $(wildcard $(patsubst %,tests/unit/test_%*.py,*agent fencing_ services_)))
 
 format:
 	/usr/bin/python3 tests/lint/formatting.py

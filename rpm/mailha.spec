@@ -3,16 +3,18 @@
 
 %{!?_unitdir: %global _unitdir /usr/lib/systemd/system}
 %{!?__python3: %global __python3 /usr/bin/python3}
+%bcond_without check
 %global ocf %{_prefix}/lib/ocf
+%global library %{ocf}/lib/mailha
 # Messages and manual pages name this directory. SUSE has its documents elsewhere, and gets links.
 %global named_docdir %{_datadir}/doc
 # The agents need the exact options in their shebang lines, so rpmbuild must not rewrite them.
 %undefine __brp_mangle_shebangs
 
 Name:           mailha
-Version:        1.2.0
+Version:        1.3.0
 Release:        1%{?dist}
-Summary:        Pacemaker agents for highly available mail servers
+Summary:        Setup and daily tasks of highly available mail servers
 License:        GPL-2.0-or-later
 Group:          System Environment/Daemons
 Packager:       mailha maintainers <maintainers@mailha.invalid>
@@ -20,23 +22,70 @@ Source0:        %{name}-%{version}.tar.gz
 BuildArch:      noarch
 BuildRequires:  make
 BuildRequires:  python3 >= 3.9
-Requires:       python3 >= 3.9
+%if %{with check}
+BuildRequires:  openssl
+BuildRequires:  python3-cryptography
+BuildRequires:  python3-hypothesis
+BuildRequires:  python3-pytest
+%endif
+Requires:       %{name}-common = %{version}-%{release}
+Requires:       fence-agents-%{name} = %{version}-%{release}
+Requires:       resource-agents-%{name} = %{version}-%{release}
+Requires(preun): fence-agents-%{name} resource-agents-%{name}
 Requires:       pacemaker
-Requires:       resource-agents
-Requires:       rsync
-Recommends:     openssh-clients
-Recommends:     python3-cryptography
+Requires:       python3-lxml
 Recommends:     (python3-dns or python3-dnspython)
 Recommends:     python3-pyspf
-Recommends:     python3-lxml
-Recommends:     python3-pexpect
 
 %description
-Resource agents and fence agents that keep a mail server available on two or
-more nodes. If one node fails, another takes over, and no acknowledged mail is
-lost or damaged. The agents support Dovecot, Cyrus, Kopano and BlueMind.
-"mailha setup" moves a whole site with these or any other mail server into a
-cluster. It needs python3-lxml.
+mailha keeps a mail server available on two nodes. If one node fails, the other
+takes over, and no acknowledged mail is lost or damaged.
+
+"mailha setup" moves a whole site with Dovecot, Cyrus, Kopano, BlueMind or any
+other mail server into a Pacemaker cluster. Further commands show its status,
+send alerts, update it, back it up and restore it.
+
+%package common
+Summary:        Shared library and manual of the agents for mail servers
+Requires:       python3 >= 3.9
+Requires(pre):  coreutils
+# Up to 1.2, all files were in mailha.
+Conflicts:      %{name} < 1.3
+
+%description common
+mailha keeps a mail server available on two or more nodes with Pacemaker.
+
+This package has the Python modules that its resource agents and fence agents
+share, the manual, and example configurations.
+
+%package -n fence-agents-%{name}
+Summary:        Fence agents for IPMI, Redfish, iDRAC and libvirt
+Requires:       %{name}-common = %{version}-%{release}
+Requires(preun): %{name}-common
+Requires:       openssh-clients
+Requires:       python3-cryptography
+Requires:       python3-pexpect
+
+%description -n fence-agents-%{name}
+These fence agents work in any Pacemaker cluster. Each reports a node as fenced
+only after it has read the power as off.
+
+%package -n resource-agents-%{name}
+Summary:        Pacemaker resource agents for mail servers
+Requires:       %{name}-common = %{version}-%{release}
+Requires(preun): %{name}-common
+Requires:       (iproute or iproute2)
+Requires:       openssh-clients
+Requires:       (pacemaker or pacemaker-remote)
+Requires:       pacemaker-cli
+Requires:       procps
+Requires:       resource-agents
+Requires:       rsync
+Suggests:       nftables
+
+%description -n resource-agents-%{name}
+OCF resource agents for BlueMind, Kopano, Cyrus, Dovecot, Postfix and MariaDB,
+and for the replication of their configuration.
 
 The mail server does not start if fencing does not work, the disk is not
 mounted, the storage is unsafe for mail, or the software is older than the
@@ -82,6 +131,7 @@ left to do.
 # Use the distribution's macros: Fedora 42, for example, has no separate sbin.
 make install DESTDIR=%{buildroot} PREFIX=%{_prefix} SBINDIR=%{_sbindir} MANDIR=%{_mandir} \
     UNITDIR=%{_unitdir} DOCDIR=%{_docdir}/%{name} PYTHON=%{__python3}
+%{__python3} packages/split.py rpm %{buildroot}
 
 make install-cockpit DESTDIR=%{buildroot} PREFIX=%{_prefix}
 
@@ -93,44 +143,63 @@ mkdir -p %{buildroot}%{named_docdir}
 ln -sr %{buildroot}%{_docdir}/%{name} %{buildroot}%{_docdir}/pacemaker-prove %{buildroot}%{named_docdir}
 %endif
 
+%check
+%if %{with check}
+make test-agents PYTHON=%{__python3}
+%endif
+
+%pre common
+# Keep the present library in use until all packages are upgraded; mailha/__init__.py loads the copy.
+if [ -e %{library}/__init__.py ] && [ ! -e %{library}.previous/in-use ]; then
+    rm -rf %{library}.previous &&
+        cp -al %{library} %{library}.previous &&
+        touch %{library}.previous/in-use
+fi
+
+%posttrans common
+# The copy stays until the next upgrade, because a running program may still load from it.
+rm -f %{library}.previous/in-use
+
 %preun
 # $1 is 0 for a removal, and 1 for an upgrade. An upgrade needs no action.
 if [ "$1" = 0 ]; then
     %{_sbindir}/mailha removal
 fi
 
-%postun
+%preun -n resource-agents-%{name}
+# After a refusal, rpm goes on with the other packages. So each one waits for those that need it.
 if [ "$1" = 0 ]; then
-    rm -rf /run/mailha
+    [ ! -e %{library}/site/__init__.py ] && %{_sbindir}/mailha removal
 fi
 
-%files
+%preun -n fence-agents-%{name}
+if [ "$1" = 0 ]; then
+    [ ! -e %{library}/site/__init__.py ] &&
+        cd %{ocf}/lib && %{__python3} -Es -m mailha.fencing.removal
+fi
+
+%preun common
+if [ "$1" = 0 ]; then
+    [ ! -e %{library}/fencing/__init__.py ] && [ ! -e %{library}/services/__init__.py ]
+fi
+
+%postun common
+if [ "$1" = 0 ]; then
+    rm -rf /run/mailha %{library}.previous
+fi
+
+%files -f %{name}.files
 %license LICENSE
-%{_docdir}/%{name}
+
+%files common -f %{name}-common.files
+%license LICENSE
 %if "%{_docdir}" != "%{named_docdir}"
 %{named_docdir}/%{name}
 %endif
-%{ocf}/resource.d/mailha
-%{ocf}/lib/mailha
-%{_sbindir}/fence_bmc_redfish
-%{_sbindir}/fence_ipmi
-%{_sbindir}/fence_libvirt
-%{_sbindir}/fence_racadm
-%{_sbindir}/mailha
-%{_sbindir}/mailha-alert
-%{_sbindir}/mailha-drbd
-%{_sbindir}/mailha-vote
-%dir %{_sysconfdir}/needrestart
-%dir %{_sysconfdir}/needrestart/conf.d
-%config(noreplace) %{_sysconfdir}/needrestart/conf.d/mailha.conf
-%dir %{_datadir}/bash-completion
-%dir %{_datadir}/bash-completion/completions
-%{_datadir}/bash-completion/completions/mailha
-%{_mandir}/man7/mailha*.7*
-%{_mandir}/man7/ocf_mailha_*.7*
-%{_mandir}/man8/fence_*.8*
-%{_mandir}/man8/mailha*.8*
-%{_unitdir}/*
+
+%files -n fence-agents-%{name} -f fence-agents-%{name}.files
+
+%files -n resource-agents-%{name} -f resource-agents-%{name}.files
 
 %files cockpit
 %license LICENSE
@@ -149,6 +218,9 @@ fi
 %{_mandir}/man8/pacemaker-why.8*
 
 %changelog
+* Fri Jan 01 2027 mailha maintainers <maintainers@mailha.invalid> - 1.3.0-1
+- See CHANGELOG.md.
+
 * Fri Jan 01 2027 mailha maintainers <maintainers@mailha.invalid> - 1.2.0-1
 - See CHANGELOG.md.
 

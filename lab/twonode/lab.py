@@ -220,10 +220,11 @@ class Lab:
                             dirs_exist_ok=True)
 
     def install(self, node: str, deb: Path) -> None:
-        """Install a package of mailha on a node. Raises LabError."""
-        copy = f"{package.ARCHIVES}/{deb.name}"
-        self.copy_in(node, copy, deb.read_bytes())
-        self.execute(node, [*package.INSTALL, copy], timeout=package.LIMIT)
+        """Install a result of package.ensure() on a node. Raises LabError."""
+        for file in package.parts(deb):
+            self.copy_in(node, f"{package.ARCHIVES}/{file.name}", file.read_bytes())
+        for command in package.install_commands(deb):
+            self.execute(node, command, timeout=package.LIMIT)
 
     def reinstall(self) -> None:
         """Build a package from the checkout, and upgrade every running node to it.

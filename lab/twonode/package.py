@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Builds the Debian package from this checkout, and installs it with dpkg, as users do.
+"""Builds the Debian packages from this checkout, and installs them with dpkg, as users do.
 
 Nodes and sandboxes run the installed package, not the files of the checkout. So every test notices
 a file that debian/ omits, a wrong mode or a failing maintainer script. Editing the checkout does
@@ -33,7 +33,7 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 SOURCES = ("Makefile", "LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md",
            "setup.cfg", "setup.py", "pyproject.toml", "MANIFEST.in",
            "agents", "bin", "fence", "lib/mailha", "units", "examples", "debian", "rpm", "man",
-           "standalone", "docs", "cockpit", "completions")
+           "standalone", "docs", "cockpit", "completions", "packages")
 """The sources of the package. They do not include the lab, the benchmarks and the tests."""
 
 TOOLS = layer.Recipe("package", ("debhelper", "dh-python", "dpkg-dev", "make"))
@@ -45,11 +45,20 @@ ARCHIVES = "/var/cache/apt/archives"
 """The directory on a node for a package to be installed, as if apt had downloaded it."""
 
 # -d skips the dependency on a compiler, which is not needed and would double the size of the layer.
-BUILD = "cd /usr/src/mailha && dpkg-buildpackage -d -us -uc -b"
+BUILD = "cd /usr/src/mailha && DEB_BUILD_OPTIONS=nocheck dpkg-buildpackage -d -us -uc -b"
 
-INSTALL = ["dpkg", "--force-unsafe-io", "--path-include=/usr/share/*", "--install"]
-"""The command that installs a package; append its path. The image excludes documents and manual
-pages, but this command installs those of mailha."""
+NAMES = ("mailha-common", "fence-agents-mailha", "resource-agents-mailha", "mailha")
+"""The packages in the order of their installation. Up to 1.2, there was only the last one."""
+
+INSTALL = ["dpkg", "--force-unsafe-io", "--path-include=/usr/share/*", "--auto-deconfigure",
+           f"--ignore-depends={','.join(NAMES[:-1])}", "--install"]
+"""The command that installs packages; append the paths of parts(). It ignores their Pre-Depends, so
+that one call is enough. The image excludes documents and manual pages, but this command installs
+those of mailha."""
+
+DISCARD = ["sh", "-euc", 'for name; do rm -f "/var/lib/dpkg/info/$name.prerm"; done; '
+           f'rm -rf /{LIBRARY}; dpkg --remove "$@"', "sh", *reversed(NAMES)]
+"""The command that removes the packages without their checks, to make room for an old release."""
 
 # Irrelevant files that a sandbox or dpkg leaves in a layer.
 _LEFTOVERS = ("etc/hosts", "var/cache", "var/log", "var/lib/dpkg/lock",
@@ -89,7 +98,7 @@ def digest(checkout: Path = CHECKOUT) -> str:
 
 def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, commit: str = ""
            ) -> Path:
-    """Return the path of the package, built from the checkout with the tools of a release.
+    """Return the path of the package mailha, built from the checkout with the tools of a release.
 
     suite: one of image.SUITES.
     progress: called with a line of text for each step.
@@ -106,6 +115,19 @@ def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, c
         os.utime(cached)
         [deb] = cached.glob("mailha_*.deb")
         return deb
+
+
+def parts(deb: Path) -> List[Path]:
+    """Return a result of ensure() with the packages that it needs, in the order of NAMES."""
+    files = [deb.with_name(deb.name.replace("mailha", name, 1)) for name in NAMES]
+    return [file for file in files if file.exists()]
+
+
+def install_commands(deb: Path) -> List[List[str]]:
+    """Return the commands that install a result of ensure(), once its parts are in ARCHIVES."""
+    paths = [f"{ARCHIVES}/{file.name}" for file in parts(deb)]
+    install = [*INSTALL, *paths]
+    return [install] if len(paths) > 1 else [DISCARD, install]
 
 
 def install_as_layer(base: Path, layers: Sequence[Path], target: Path,
@@ -192,9 +214,11 @@ def _install(deb: Path, base: Path, layers: Sequence[Path], cached: Path) -> Non
     with _scratch() as directory:
         disk = directory / "disk"
         (disk / ARCHIVES.lstrip("/")).mkdir(parents=True)
-        shutil.copy(deb, disk / ARCHIVES.lstrip("/"))
+        for file in parts(deb):
+            shutil.copy(file, disk / ARCHIVES.lstrip("/"))
+        [command] = install_commands(deb)
         with BareSandbox(base, layers=layers, disk=disk) as sandbox:
-            result = sandbox.run([*INSTALL, f"{ARCHIVES}/{deb.name}"], timeout=LIMIT)
+            result = sandbox.run(command, timeout=LIMIT)
         if result.returncode != 0:
             raise PackageFailed(f"installing the package failed: {_last_lines(result)}")
         for name in _LEFTOVERS:

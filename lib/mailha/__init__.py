@@ -1,31 +1,57 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The library of mailha. Each package imports only the packages above it in this list:
+"""The library of mailha, by the Debian or RPM package that ships each part.
 
-common      errors, and the decoding of text files
-node        this machine: commands, systemd, processes, sockets, files, mounts, disks, packages
-agent       the frame of an OCF agent: loading, parameters, metadata, timeout, exit reason
-cluster     Pacemaker and Corosync: configuration, status, fence devices, the agent fencing-guard
-services    a group of services as one resource: start, stop, monitor, guards, records
-fencing     the fence agents: power control with a verified result
-sync        config-sync: the replication of configuration from the active node
-products    one package for each mail server, MTA or database; a table of the other programs
-prove       the simulation of faults, for every Pacemaker cluster
-why         the analysis of past incidents, for every Pacemaker cluster
-pair        the way to a node, here or over SSH, and to its cluster
-site        the model of a pair, the inventory of its site, and the two agents that run a site
-flow        the probe of the mail path
-alerts      the rules for alerts, and their delivery
-findings    the catalog of findings, and what each means for a takeover
-check       the facts that are collected from a running cluster, and the rules about them
-status      the state of the pair as text, JSON and metrics
-steps       the changes to a node, each with done() and apply(); the runner
-console     the administrator's terminal: output, progress and questions
-tasks       one folder for each task, such as setup or switchover, and the frame that runs them
-cli         the tool mailha: its parser, and the commands that are not tasks
+A part imports only the parts above it in this list. A module also imports only from its own package
+and from those that the package needs. packages/split.py and a test read this list.
+
+mailha-common
+    common      errors, and the decoding of text files
+    node        this machine: commands, systemd, processes, sockets, files, mounts, disks, packages
+    agent       the frame of an OCF agent: loading, parameters, metadata, timeout, exit reason
+    cluster     Pacemaker and Corosync: configuration, status, fence devices; fencing-guard
+    + __init__.py metadata/*
+
+fence-agents-mailha, which needs mailha-common
+    fencing     the fence agents: power control with a verified result
+
+resource-agents-mailha, which needs mailha-common
+    services    a group of services as one resource: start, stop, monitor, guards, records
+    sync        config-sync: the replication of configuration from the active node
+    products    one package for each mail server, MTA or database; a table of the other programs
+    From the last three parts, the program `mailha` with the commands that the agents need:
+    + console/__init__.py console/command_line.py console/journal.py console/terminal.py
+    + tasks/__init__.py tasks/*/__init__.py tasks/accept_version/*
+    + cli/__init__.py cli/main.py cli/commands.py cli/complete.py cli/boot_delay.py cli/guards.py
+    + cli/flush_queue.py cli/here.py cli/mailboxes.py cli/removal.py cli/storage.py cli/sync*
+
+mailha, which needs mailha-common, fence-agents-mailha, resource-agents-mailha
+    prove       the simulation of faults, for every Pacemaker cluster
+    why         the analysis of past incidents, for every Pacemaker cluster
+    pair        the way to a node, here or over SSH, and to its cluster
+    site        the model of a pair, the inventory of its site, and the agents that run a site
+    flow        the probe of the mail path
+    alerts      the rules for alerts, and their delivery
+    findings    the catalog of findings, and what each means for a takeover
+    check       the facts that are collected from a running cluster, and the rules about them
+    status      the state of the pair as text, JSON and metrics
+    steps       the changes to a node, each with done() and apply(); the runner
+    console     the administrator's terminal: output, progress and questions
+    tasks       one folder for each task, such as setup or switchover, and the frame that runs them
+    cli         the tool mailha: its parser, and the commands that are not tasks
 
 The commands and the agents are the interface of mailha. These modules may change in any release.
 
-Users rely on a dozen of the many timeouts. Each of those is marked: grep -rn Guarantee: lib
+The timeouts on which users rely are marked: grep -rn Guarantee: lib
 """
 
-__version__ = "1.2.0"
+import importlib
+import os
+
+__version__ = "1.3.0"
+
+# Minutes can pass between the upgrades of two packages, and a monitor must not load modules of two
+# releases meanwhile. So the package scripts keep the previous library in use until the last one.
+_PREVIOUS = f"{os.path.dirname(__file__)}.previous"
+if os.path.exists(f"{_PREVIOUS}/in-use"):
+    __path__ = [_PREVIOUS]
+    __version__ = importlib.import_module("mailha.__init__").__version__

@@ -26,7 +26,7 @@ def agent_of(page: str) -> Declared:
 def usage() -> List[str]:
     """Return the synopsis of each command and verb of mailha."""
     lines = []
-    for command in main.parser(commands.COMMANDS)[1].values():
+    for command in main.all_parsers().values():
         for parser in command.subparsers_by_name.values() or [command]:
             syntax = parser.format_usage().partition(parser.prog)[2].replace("[-h]", "")
             lines.append(f'.SY "{roff.escape(parser.prog)}"')

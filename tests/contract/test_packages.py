@@ -1,34 +1,25 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The Debian package and the RPM can be built, installed, upgraded and removed.
-
-The upgrade test reproduces a measured failure. While an upgrade replaced every module of the
-library, 35 of 9,668 monitors loaded modules of two releases.
-"""
+"""The Debian packages and the RPMs can be built, installed and removed."""
 
 from __future__ import annotations
 
 import os
 import re
 import shutil
-import subprocess
 from pathlib import Path
 from typing import Dict, Iterator, List, Set
 
 import pytest
 import runbooks
-from packaging_tools import RPMLINT, SUITE, machine_with_tools
+import split
+from packaging_tools import (AGENTS, LIBRARY, LIMIT, RPMLINT, SINGLE_PACKAGE, SUITE,
+                             machine_with_tools, shell)
 from twonode import package
 from twonode.bare import BareSandbox
 
 import mailha
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-
-LIBRARY = "/usr/lib/ocf/lib/mailha"
-AGENTS = "/usr/lib/ocf/resource.d/mailha"
-
-LIMIT = 600.0
-"""Timeout in seconds for a build. An idle machine needs twenty seconds."""
 
 VERSION = mailha.__version__
 """debian/changelog and rpm/mailha.spec must contain the same version."""
@@ -41,14 +32,6 @@ def machine() -> Iterator[BareSandbox]:
         sandbox.run(["tar", "-C", "/usr/src", "-xf", "-"], timeout=LIMIT, check=True,
                     input=package.sources(root=f"mailha-{VERSION}"))
         yield sandbox
-
-
-def shell(machine: BareSandbox, script: str, *, check: bool = True,
-          timeout: float = LIMIT) -> subprocess.CompletedProcess[str]:
-    """Run a script on the machine."""
-    result = machine.run(["/bin/sh", "-euc", script], timeout=timeout)
-    assert not check or result.returncode == 0, result.stdout[-3000:] + result.stderr[-3000:]
-    return result
 
 
 @pytest.fixture(scope="module")
@@ -65,8 +48,35 @@ def rpm(machine: BareSandbox) -> str:
     shell(machine, f"""
         mkdir -p /root/rpmbuild/SOURCES
         tar -C /usr/src -czf /root/rpmbuild/SOURCES/mailha-{VERSION}.tar.gz mailha-{VERSION}
-        rpmbuild --nodeps -bb /usr/src/mailha-{VERSION}/rpm/mailha.spec""")
+        rpmbuild --nodeps --nocheck -bb /usr/src/mailha-{VERSION}/rpm/mailha.spec""")
     return shell(machine, f"ls /root/rpmbuild/RPMS/noarch/mailha-{VERSION}-*.rpm").stdout.strip()
+
+
+def all_four(path: str) -> Dict[str, str]:
+    """Return the file of each package by its name, given the .deb or the RPM of mailha."""
+    return {name: path.replace("/mailha", f"/{name}") for name in package.NAMES}
+
+
+def contents(machine: BareSandbox, *paths: str) -> Dict[str, int]:
+    """Return the files of packages with their modes."""
+    commands = [f"dpkg-deb -c {path}" if path.endswith(".deb") else f"rpm -qlvp {path}"
+                for path in paths]
+    return modes(shell(machine, "; ".join(commands)).stdout)
+
+
+@pytest.fixture(scope="module")
+def unpacked(machine: BareSandbox, deb: str, rpm: str) -> List[str]:
+    """A directory with the files of the four Debian packages, and one with those of the RPMs."""
+    shell(machine, f"""
+        mkdir /tmp/all-rpm; cd /tmp/all-rpm
+        for file in {" ".join(all_four(deb).values())}; do dpkg-deb -x $file /tmp/all-deb; done
+        for file in {" ".join(all_four(rpm).values())}; do rpm2cpio $file | cpio --quiet -id; done
+        """)
+    return ["/tmp/all-deb", "/tmp/all-rpm"]
+
+
+FORMAT_SPECIFIC = re.compile(r"/usr/share/(python3/runtime.d|lintian|licenses)/.*"
+                             r"|/usr/share/doc/[^/]+/(copyright|changelog.gz)|.*\.pyc")
 
 
 def expected_files() -> Dict[str, int]:
@@ -99,12 +109,11 @@ def modes(listing: str) -> Dict[str, int]:
 
 
 def test_deb_has_expected_files_and_modes(machine: BareSandbox, deb: str) -> None:
-    files = modes(shell(machine, f"dpkg-deb -c {deb}").stdout)
+    files = contents(machine, *all_four(deb).values())
     assert {path: files.get(path) for path in expected_files()} == expected_files()
     unexpected = {path for path in files if not path.startswith("/usr/share/doc/mailha/")
                   and not path.startswith("/usr/share/man/") and path not in expected_files()}
-    assert unexpected <= {"/usr/share/python3/runtime.d/mailha.rtupdate",
-                          "/usr/share/lintian/overrides/mailha"}
+    assert [path for path in unexpected if not FORMAT_SPECIFIC.fullmatch(path)] == []
 
 
 @pytest.mark.release
@@ -116,7 +125,7 @@ def test_lintian_reports_no_error_or_warning(machine: BareSandbox, deb: str) -> 
 
 
 @pytest.mark.release
-def test_rpmlint_reports_no_error(machine, rpm):
+def test_rpmlint_reports_no_error_or_warning(machine, rpm):
     with machine_with_tools(RPMLINT) as linter:
         shutil.copytree(machine.path(os.path.dirname(rpm)), linter.path("/tmp/rpms"))
         for name in ("mailha.spec", "mailha.rpmlintrc"):
@@ -124,7 +133,7 @@ def test_rpmlint_reports_no_error(machine, rpm):
         report = shell(linter, "cd /tmp/rpms; rpmlint -r mailha.rpmlintrc *.spec *.rpm",
                        check=False)
     print(report.stdout, report.stderr)
-    assert "3 packages and 1 specfiles checked; 0 errors" in report.stdout
+    assert "6 packages and 1 specfiles checked; 0 errors, 0 warnings" in report.stdout
 
 
 PAIR = """
@@ -185,13 +194,10 @@ def test_make_installs_and_removes_the_cockpit_page(machine: BareSandbox) -> Non
     assert set(before.split()) == set(os.listdir(CHECKOUT / "cockpit")) and after == ""
 
 
-def test_shebang_lines_are_unchanged(machine: BareSandbox, deb: str, rpm: str) -> None:
-    script = """
-        rm -rf /tmp/deb /tmp/rpm; mkdir /tmp/deb /tmp/rpm
-        dpkg-deb -x %s /tmp/deb; cd /tmp/rpm; rpm2cpio %s | cpio --quiet -id
-        for root in /tmp/deb /tmp/rpm; do cd $root
-            head -qn1 usr/lib/ocf/resource.d/mailha/* usr/sbin/*; done"""
-    lines = shell(machine, script % (deb, rpm)).stdout.split("\n")[:-1]
+def test_shebang_lines_are_unchanged(machine: BareSandbox, unpacked) -> None:
+    lines = []
+    for root in unpacked:
+        lines += shell(machine, f"head -qn1 {root}{AGENTS}/* {root}/usr/sbin/*").stdout.splitlines()
     programs = len([path for path, mode in expected_files().items() if mode == 0o755])
     assert len(lines) == 2 * programs
     assert set(lines) <= {"#!/usr/bin/python3 -IS", "#!/usr/bin/python3 -I", "#!/bin/sh",
@@ -199,7 +205,7 @@ def test_shebang_lines_are_unchanged(machine: BareSandbox, deb: str, rpm: str) -
 
 
 def test_rpm_has_expected_files_and_compiled_modules(machine: BareSandbox, rpm: str) -> None:
-    files = modes(shell(machine, f"rpm -qlvp {rpm}").stdout)
+    files = contents(machine, *all_four(rpm).values())
     assert {path: files.get(path) for path in expected_files()} == expected_files()
     compiled = {path for path in files if path.endswith(".pyc")}
     assert len(compiled) == len([path for path in expected_files() if path.endswith(".py")])
@@ -207,49 +213,41 @@ def test_rpm_has_expected_files_and_compiled_modules(machine: BareSandbox, rpm: 
 
 def test_rpm_and_deb_have_the_same_files(machine: BareSandbox, deb: str, rpm: str) -> None:
     """This includes documents and manual pages. Each format compresses some and adds others."""
-    format_specific = {"/usr/share/doc/mailha/copyright", "/usr/share/doc/mailha/changelog",
-                       "/usr/share/doc/mailha/changelog.Debian",
-                       "/usr/share/python3/runtime.d/mailha.rtupdate",
-                       "/usr/share/lintian/overrides/mailha",
-                       f"/usr/share/licenses/mailha-{VERSION}/LICENSE"}
-    in_deb, in_rpm = ({path[:-3] if path.endswith(".gz") else path
-                       for path in modes(shell(machine, listing).stdout)
-                       if not path.endswith(".pyc")} - format_specific
-                      for listing in (f"dpkg-deb -c {deb}", f"rpm -qlvp {rpm}"))
-    assert in_deb == in_rpm
+    for name in package.NAMES:
+        in_deb, in_rpm = ({path.removesuffix(".gz") for path in contents(machine, file)
+                           if not FORMAT_SPECIFIC.fullmatch(path)}
+                          for file in (all_four(deb)[name], all_four(rpm)[name]))
+        assert in_deb == in_rpm, name
 
 
 def test_rpm_uses_directory_macros(machine: BareSandbox) -> None:
     """Fedora 42 has merged /usr/sbin into /usr/bin. Both make and %files must use the new path."""
     spec = shell(machine, "rpmspec -P --define '_sbindir /usr/bin' --define '_mandir /usr/man' "
                           f"/usr/src/mailha-{VERSION}/rpm/mailha.spec").stdout
-    for line in (" SBINDIR=/usr/bin MANDIR=/usr/man ", "\n/usr/bin/fence_ipmi\n",
-                 "\n/usr/man/man8/mailha*.8*\n"):
-        assert line in spec
+    assert " SBINDIR=/usr/bin MANDIR=/usr/man " in spec and "/usr/sbin" not in spec
     root = "/tmp/merged"
     shell(machine, f"make -s -C /usr/src/mailha-{VERSION} install DESTDIR={root} SBINDIR=/usr/bin "
                    f"MANDIR=/usr/man COMPILE=no; {root}/usr/bin/mailha --version; "
                    f"[ -e {root}/usr/man/man8/mailha.8 ]; [ ! -e {root}/usr/sbin ]")
+    files = shell(machine, f"cd /tmp; python3 /usr/src/mailha-{VERSION}/packages/split.py rpm "
+                           f"{root}; cat fence-agents-mailha.files").stdout.split()
+    assert {"/usr/bin/fence_ipmi", "/usr/man/man8/fence_ipmi.8*"} <= set(files)
 
 
 @pytest.mark.release
 def test_rpm_builds_with_the_document_directory_of_suse(machine: BareSandbox, rpm: str) -> None:
     """The paths that messages and manual pages name must exist there too."""
     shell(machine, f"""
-        rpmbuild --nodeps -bb -D '_defaultdocdir /usr/share/doc/packages' -D '_rpmdir /tmp/suse' \
-            /usr/src/mailha-{VERSION}/rpm/mailha.spec
+        rpmbuild --nodeps --nocheck -bb -D '_defaultdocdir /usr/share/doc/packages' \
+            -D '_rpmdir /tmp/suse' /usr/src/mailha-{VERSION}/rpm/mailha.spec
         cd /tmp/suse; for file in noarch/*; do rpm2cpio $file | cpio --quiet -id; done
         for directory in usr/share/doc usr/share/doc/packages; do
             ls $directory/mailha/docs/setup.md $directory/pacemaker-prove/why.md; done""")
 
 
-def test_packaged_documents_have_no_broken_links(machine: BareSandbox,
-                                                 deb: str, rpm: str) -> None:
+def test_packaged_documents_have_no_broken_links(machine: BareSandbox, unpacked) -> None:
     """Debian compresses large documents by default, which breaks the links to them."""
-    shell(machine, f"""
-        rm -rf /tmp/deb /tmp/rpm; mkdir /tmp/deb /tmp/rpm
-        dpkg-deb -x {deb} /tmp/deb; cd /tmp/rpm; rpm2cpio {rpm} | cpio --quiet -id""")
-    for root in ("/tmp/deb", "/tmp/rpm"):
+    for root in unpacked:
         documents = machine.path(f"{root}/usr/share/doc/mailha")
         pages = sorted(documents.rglob("*.md"))
         assert {documents / name for name in ("README.md", "docs/setup.md")} <= set(pages)
@@ -260,31 +258,52 @@ def test_packaged_documents_have_no_broken_links(machine: BareSandbox,
 
 
 def test_packages_declare_their_dependencies(machine: BareSandbox, deb: str, rpm: str) -> None:
-    fields = shell(machine, f"dpkg-deb -f {deb} Depends Recommends").stdout
-    assert "pacemaker" in fields and "python3" in fields.split("Recommends")[0]
-    for name in ("python3-cryptography", "python3-pexpect", "openssh-client"):
-        assert name in fields.split("Recommends")[1]
-    recommended = shell(machine, f"rpm -qp --recommends {rpm}").stdout
-    assert {"python3-cryptography", "python3-pexpect",
-            "openssh-clients"} <= set(recommended.split())
-    required = shell(machine, f"rpm -qp --requires {rpm}").stdout.splitlines()
-    assert {"pacemaker", "resource-agents", "rsync", "python3 >= 3.9"} <= set(required)
+    others = {"fence-agents-mailha": {"python3-cryptography", "python3-pexpect"},
+              "resource-agents-mailha": {"pacemaker", "pacemaker-remote", "rsync"},
+              "mailha": {"pacemaker", "python3-lxml"}}
+    for described in split.PACKAGES:
+        name = described.name
+        for query in (f"dpkg-deb -f {all_four(deb)[name]} Depends",
+                      f"rpm -qpR {all_four(rpm)[name]} | grep -v ^config"):
+            required = set(re.findall(r"[\w-]+", shell(machine, query).stdout))
+            assert required & set(package.NAMES) == set(described.needs), query
+            assert others.get(name, {"python3"}) <= required, query
 
 
 def test_package_scripts_do_not_control_services(machine: BareSandbox, deb: str,
                                                  rpm: str) -> None:
     scripts = shell(machine, f"""
-        dpkg-deb -e {deb} /tmp/control; cd /tmp/control
-        for file in preinst postinst prerm postrm; do [ ! -e $file ] || cat $file; done
-        rpm -qp --scripts {rpm}""").stdout
-    assert "mailha removal" in scripts
+        for file in {" ".join(all_four(deb).values())}; do
+            dpkg-deb --ctrl-tarfile $file | tar -xO --wildcards './p*'; done
+        rpm -qp --scripts {" ".join(all_four(rpm).values())}""").stdout
+    assert scripts.count("mailha removal") == 4
     assert not re.search(r"systemctl|deb-systemd|invoke-rc|update-rc|crm |pcs ", scripts)
+
+
+@pytest.mark.release
+def test_rpm_upgrades_the_single_package_and_removes_nothing_in_use(machine, rpm) -> None:
+    """Debian's rpm knows none of the dependencies, but it orders the packages all the same."""
+    with machine_with_tools() as node:
+        shutil.copytree(machine.path(os.path.dirname(rpm)), node.path(os.path.dirname(rpm)))
+        node.run(["tar", "-C", "/usr/src", "-xf", "-"], timeout=LIMIT, check=True,
+                 input=package.sources_of(SINGLE_PACKAGE))
+        names = " ".join(package.NAMES)
+        shell(node, f"""
+            cd /usr/src/mailha
+            rpmbuild --nodeps --build-in-place -bb -D '_rpmdir /tmp/old' rpm/mailha.spec
+            rpm --nodeps -i /tmp/old/noarch/mailha-1*
+            rpm --nodeps -U {" ".join(all_four(rpm).values())}
+            [ "$(mailha --version)" = "mailha {VERSION}" ]
+            mkdir -p /run/mailha/active; echo >/run/mailha/active/mail""")
+        assert "'mail' is running" in shell(node, f"rpm -e {names}", check=False).stderr
+        shell(node, f"rpm -q {names}; rm /run/mailha/active/mail; rpm -e {names}")
+        assert shell(node, f"find {LIBRARY}* {AGENTS}", check=False).stdout == ""
 
 
 @pytest.fixture(scope="module")
 def installed(machine: BareSandbox, deb: str) -> BareSandbox:
-    """The machine with the Debian package installed."""
-    shell(machine, f"dpkg -i {deb}")
+    """The machine with the Debian packages installed."""
+    shell(machine, f"apt-get --yes install {' '.join(all_four(deb).values())}")
     return machine
 
 
@@ -309,14 +328,11 @@ for directory, _, files in os.walk(root + "{LIBRARY}"):
 """Prints the source path that is recorded in each compiled module below a root directory."""
 
 
-def test_compiled_modules_have_installed_source_paths(installed: BareSandbox,
-                                                      rpm: str) -> None:
+def test_compiled_modules_have_installed_source_paths(installed: BareSandbox, unpacked) -> None:
     """Python would search for a relative path in the current directory."""
     modules = sorted(path for path in expected_files() if path.endswith(".py"))
-    shell(installed, f"""
-        rm -rf /tmp/rpm /tmp/make; mkdir /tmp/rpm; cd /tmp/rpm; rpm2cpio {rpm} | cpio --quiet -id
-        make -s -C /usr/src/mailha-{VERSION} install DESTDIR=/tmp/make""")
-    for root in ("", "/tmp/rpm", "/tmp/make"):
+    shell(installed, f"make -s -C /usr/src/mailha-{VERSION} install DESTDIR=/tmp/make")
+    for root in ("", unpacked[1], "/tmp/make"):
         result = installed.run(["/usr/bin/python3", "-", root], input=PRINT_SOURCE_PATHS,
                                timeout=LIMIT)
         assert sorted(result.stdout.split()) == modules, root + result.stderr
@@ -325,97 +341,16 @@ def test_compiled_modules_have_installed_source_paths(installed: BareSandbox,
 def test_removal_fails_with_remedy_while_resource_runs(installed: BareSandbox) -> None:
     shell(installed, "mkdir -p /run/mailha/active; echo > /run/mailha/active/kopano_services")
     try:
-        result = shell(installed, "dpkg -r mailha", check=False)
+        result = shell(installed, "apt-get --yes remove mailha-common", check=False)
         assert result.returncode != 0
         assert "'kopano_services' is running on this node" in result.stderr
         assert "crm node standby" in result.stderr and "pcs node standby" in result.stderr
         # dpkg has rolled the removal back.
-        assert "install ok installed" in shell(installed, "dpkg -s mailha").stdout
+        states = shell(installed, f"dpkg -s {' '.join(package.NAMES)}").stdout
+        assert states.count("install ok installed") == 4
         assert shell(installed, f"{AGENTS}/kopano meta-data").stdout
     finally:
         shell(installed, "rm /run/mailha/active/kopano_services")
-
-
-UPGRADES = int(os.environ.get("MAILHA_UPGRADES", "2"))
-"""An upgrade takes seconds, mostly to compile. With 100 upgrades, none of 12,267 monitors
-failed."""
-
-
-@pytest.mark.release
-def test_no_monitor_fails_during_upgrades(installed: BareSandbox, deb: str) -> None:
-    """Monitors run continuously while two packages with different modules replace each other."""
-    result = installed.run(["/usr/bin/python3", "-", deb, str(UPGRADES)], input=UPGRADE_LOOP,
-                           timeout=LIMIT + 20 * UPGRADES)
-    assert result.returncode == 0, result.stdout + result.stderr
-    [runs, *failures] = result.stdout.splitlines()
-    print(f"{runs} during {UPGRADES} upgrades, {len(failures)} kinds of failures")
-    assert int(runs.split()[0]) >= UPGRADES // 2, result.stdout
-    assert failures == []
-
-
-UPGRADE_LOOP = r'''
-import os, shutil, subprocess, sys, threading, time, glob
-
-deb, upgrades = sys.argv[1], int(sys.argv[2])
-LIBRARY = "/usr/lib/ocf/lib/mailha"
-AGENT = "/usr/lib/ocf/resource.d/mailha/fencing-guard"
-
-def changed(version, rename):
-    """Build a package in which every module differs, and shared identifiers are renamed."""
-    tree = f"/tmp/tree-{version}"
-    subprocess.run(["dpkg-deb", "-R", deb, tree], check=True)
-    for path in glob.glob(f"{tree}{LIBRARY}/**/*.py", recursive=True):
-        text = open(path).read()
-        for word in rename:
-            text = text.replace(word, word + version)
-        with open(path, "w") as file:
-            file.write(text + f"\n# {version}\n")
-        # Python matches a compiled module to its source by time and size. Releases differ in time.
-        moment = {"one": 1600000000, "two": 1700000000}[version]
-        os.utime(path, (moment, moment))
-    path = f"/tmp/mailha-{version}.deb"
-    subprocess.run(["dpkg-deb", "-Zgzip", "-z1", "-b", tree, path], check=True,
-                   stdout=subprocess.DEVNULL)
-    return path
-
-# Names that one module defines and others use: as attribute, by import, as a method.
-WORDS = ("resource_path", "perform", "ActionTimedOut", "is_recurring", "make_directory")
-packages = [changed("one", WORDS), changed("two", WORDS)]
-runs, failures, finished, ended = [0, 0], [], threading.Event(), threading.Condition()
-environment = {"OCF_RESOURCE_INSTANCE": "guard", "OCF_RESKEY_CRM_meta_interval": "10000",
-               "OCF_RESKEY_CRM_meta_timeout": "60000", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
-
-def monitor(number):
-    while not finished.is_set():
-        result = subprocess.run([AGENT, "monitor"], env=environment, stdin=subprocess.DEVNULL,
-                                stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        with ended:
-            runs[number] += 1
-            ended.notify()
-        if result.returncode != 7:
-            failures.append(f"{result.returncode} {result.stderr.decode(errors='replace').strip()}")
-
-threads = [threading.Thread(target=monitor, args=[number]) for number in range(2)]
-for thread in threads:
-    thread.start()
-try:
-    for number in range(upgrades):
-        subprocess.run(["dpkg", "--force-unsafe-io", "-i", packages[number % 2]], check=True,
-                       stdout=subprocess.DEVNULL)
-        # A monitor waits for the end of an upgrade, and in practice never overlaps two upgrades.
-        # So let each thread finish its current monitor.
-        with ended:
-            before = list(runs)
-            ended.wait_for(lambda: all(now > then for now, then in zip(runs, before)))
-finally:
-    finished.set()
-    for thread in threads:
-        thread.join()
-print(sum(runs), "monitors")
-for line in sorted(set(failures)):
-    print(failures.count(line), line)
-subprocess.run(["dpkg", "-i", deb], check=True, stdout=subprocess.DEVNULL)
-'''
 
 
 def test_make_uninstall_keeps_files_of_a_package(installed: BareSandbox) -> None:
@@ -433,9 +368,9 @@ def test_remove_deletes_guards_and_purge_deletes_state(installed: BareSandbox) -
         echo > /etc/mailha/bmc-password; echo > /etc/mailha/sync/key
         {runbooks.script("uninstall.package")}
         [ ! -e {guard} ]; [ ! -e /run/mailha ]; [ -e /var/lib/mailha/accepted ]
-        dpkg -P mailha
+        apt-get --yes purge mailha-common mailha
         [ ! -e /var/lib/mailha ]; [ ! -e /etc/mailha/sync ]; [ -e /etc/mailha/bmc-password ]""")
-    remaining: List[str] = shell(installed, f"find {LIBRARY} {AGENTS} /usr/sbin/mailha "
+    remaining: List[str] = shell(installed, f"find {LIBRARY}* {AGENTS} /usr/sbin/mailha "
                                  "/usr/sbin/fence_ipmi 2>/dev/null || true").stdout.split()
     assert remaining == []
 

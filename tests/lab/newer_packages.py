@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 
 from mirrored import LONG_TIMEOUT, query, task
+from twonode.package import ensure, parts
 from waiting import wait_for
 from whole_sites import sh, succeeds
 
@@ -49,6 +50,20 @@ open(f"{repository}/{name}.entry", "w").write(
 """
 
 INDEX = f"cat {REPOSITORY}/*.entry >{REPOSITORY}/Packages"
+
+OFFER = r"""cd /var/cache/offer
+for file in *.deb; do
+    dpkg-deb --field "$file"; stat --printf 'Filename: ./%n\nSize: %s\n' "$file"
+    printf 'SHA256: %.64s\n\n' "$(sha256sum "$file")"
+done >Packages
+echo "deb [trusted=yes] file:$PWD ./" >/etc/apt/sources.list.d/offer.list"""
+
+
+def offer_this_release(lab, node):
+    """Give a node a repository with the packages of the checkout."""
+    for file in parts(ensure(lab.plan.suite)):
+        lab.copy_in(node, f"/var/cache/offer/{file.name}", file.read_bytes(), 0o644)
+    sh(lab, node, OFFER)
 
 
 def add_repository(lab):

@@ -40,7 +40,7 @@ def without_package():
     with machines("p", dovecot_site.package_defaults, disks={"mail": 128}, layers=(DOVECOT, PIP)
                   ) as lab:
         for node in lab.plan.nodes:
-            sh(lab, node, f"dpkg --purge mailha; {VENV}")
+            sh(lab, node, f"dpkg --purge {' '.join(package.NAMES)}; {VENV}")
         yield lab
 
 

@@ -13,6 +13,7 @@ from bluemind.layout import USERS
 from journeys import back_up, healthy, messages_to, switch_over
 from mirrored import task
 from pip_install import ALL_START, INSTALL, PIP, VENV, install
+from twonode import package
 from waiting import wait_for
 from whole_sites import check, sh, wait_for_pair, words
 
@@ -31,7 +32,7 @@ def traffic(lab):
 
 def test_pip_installs_the_agents_where_pacemaker_finds_them(lab):
     for node in lab.plan.nodes:
-        sh(lab, node, f"dpkg --purge mailha; {VENV}")
+        sh(lab, node, f"dpkg --purge {' '.join(package.NAMES)}; {VENV}")
         install(lab, node, f"{INSTALL['wheel']}\n/opt/mailha/bin/mailha install")
         sh(lab, node, ALL_START)
 

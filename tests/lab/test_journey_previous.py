@@ -17,7 +17,7 @@ from journeys import healthy, messages_to, succeed, switch_over
 from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
 from mirrored import other, query, task
-from newer_packages import REPOSITORY, add_repository, publish, require_finished
+from newer_packages import offer_this_release, require_finished
 from twonode import bmc, package
 from twonode.plan import BMC_PASSWORD, BMC_USER
 from waiting import wait_for
@@ -25,7 +25,7 @@ from whole_sites import check, sh, succeeds, wait_for_pair, words
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
-PREVIOUS_RELEASE = "34698dcf"
+PREVIOUS_RELEASE = "ee29cb26"
 
 ANNA = "anna@town.example"
 NEW, NEW6, OUTSIDE6 = "198.51.100.120", "2001:db8::100", "2001:db8::1"
@@ -49,6 +49,11 @@ class Dns:
     """The address that the clients use."""
 
     address = ADDRESS
+
+
+def failures(lab):
+    """Return the failure counts of all resources."""
+    return query(lab, "alice", "cibadmin --query --scope status | grep fail-count")
 
 
 def add_ipv6(lab, node):
@@ -136,7 +141,9 @@ def test_previous_release_sets_up_the_pair(lab):
 
 def test_status_and_check_work_between_the_releases(lab, traffic):
     assert healthy(lab) == "alice"
-    lab.install("bob", package.ensure(lab.plan.suite))
+    offer_this_release(lab, "bob")
+    sh(lab, "bob", "apt-get update; apt-get --yes install mailha")
+    assert failures(lab) == ""
     for node in lab.plan.nodes:
         wait_for(f"the status on {node}", lambda: "Mail is accepted, and bob can take over"
                  in task(lab, node, "status", "--probe").stdout)
@@ -163,14 +170,12 @@ def test_standby_with_this_release_takes_over_after_a_power_cut(lab, traffic):
 
 def test_update_installs_this_release_on_the_active_node(lab, traffic):
     before = sh(lab, "alice", MAIL)
-    add_repository(lab)
-    publish(lab, "mailha", nodes=["bob"])
-    lab.execute("alice", ["sh", "-euc", "base64 -d | tar -C / -xf -"], timeout=120,
-                input=sh(lab, "bob", f"tar -C / -cf - .{REPOSITORY} | base64"))
+    offer_this_release(lab, "alice")
     succeed(lab, "bob", "update", "--yes")
     assert sh(lab, "alice", MAIL) == before
     for node in lab.plan.nodes:
         sh(lab, node, f"cmp {INSTALLED_SUMS} {CHECKOUT_SUMS}")
+    assert failures(lab) == ""
     require_finished(lab)
 
 

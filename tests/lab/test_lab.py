@@ -359,10 +359,10 @@ def assert_package_is_installed(lab: Lab, node: str) -> None:
         return lab.execute(node, ["sh", "-euc", script], timeout=60).stdout
 
     assert sh("dpkg-query -W -f '${db:Status-Abbrev}${Package}' mailha") == "ii mailha"
-    assert sh("dpkg --audit; dpkg --verify mailha") == ""
+    assert sh(f"dpkg --audit; dpkg --verify {' '.join(package.NAMES)}") == ""
     files = sh(f"find {' '.join(PLACES)} -type f ! -name '*.pyc'").splitlines()
     owners = sh(f"find {' '.join(PLACES)} -type f ! -name '*.pyc' -exec dpkg -S {{}} +")
-    assert sorted(owners.splitlines()) == sorted(f"mailha: {path}" for path in files)
+    assert sorted(line.partition(": ")[2] for line in owners.splitlines()) == sorted(files)
     checkout = [*package.CHECKOUT.glob("lib/mailha/**/*.py"),
                 *package.CHECKOUT.glob("lib/mailha/metadata/*.xml")]
     assert {f"{PLACES[1]}/{path.relative_to(package.CHECKOUT / 'lib/mailha')}"

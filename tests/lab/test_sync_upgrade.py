@@ -81,9 +81,11 @@ chown cyrus /etc/ssl/mail.key
 
 
 def install(node: Node, package_file: Path) -> None:
-    shutil.copy(package_file, node.path("/root"))
-    node.sandbox.run([*package.INSTALL, f"/root/{package_file.name}"], timeout=package.LIMIT,
-                     check=True)
+    node.sh(f"mkdir -p {package.ARCHIVES}")
+    for file in package.parts(package_file):
+        shutil.copy(file, node.path(package.ARCHIVES))
+    for command in package.install_commands(package_file):
+        node.sandbox.run(command, timeout=package.LIMIT, check=True)
 
 
 @pytest.mark.release

@@ -13,17 +13,13 @@ from journeys import healthy, messages_to, succeed, switch_over
 from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
 from mailserver.sites import FOR_UPDATE, INSTALL, PASSWORD, TOWN
 from mirrored import task
+from newer_packages import offer_this_release
 from restoring import DIRECTORY, extract, lose_everything, save
-from test_journey_previous import ANNA, PREVIOUS_RELEASE
+from test_journey_previous import ANNA, MAIL, PREVIOUS_RELEASE, failures
 from twonode import package
 from whole_sites import sh, subjects, words
 
 pytestmark = pytest.mark.release
-
-OFFER = r"""mkdir /var/cache/offer; cd /var/cache/offer; mv /root/new.deb .
-{ dpkg-deb --field new.deb; echo 'Filename: ./new.deb'; stat -c 'Size: %s' new.deb
-  echo "SHA256: $(sha256sum new.deb | cut -d ' ' -f 1)"; } >Packages
-echo "deb [trusted=yes] file:$PWD ./" >/etc/apt/sources.list.d/offer.list"""
 
 
 @contextlib.contextmanager
@@ -53,10 +49,12 @@ def archive(lab):
 
 def test_pair_updates_itself_and_loses_no_message(lab, archive):
     for node in lab.plan.nodes:
-        lab.copy_in(node, "/root/new.deb", package.ensure(lab.plan.suite).read_bytes(), 0o644)
-        sh(lab, node, OFFER)
+        offer_this_release(lab, node)
     with messages_to(lab, ANNA, ANNA, PASSWORD) as traffic:
-        succeed(lab, healthy(lab), "update", "--yes")
+        active = healthy(lab)
+        before = sh(lab, active, MAIL)
+        succeed(lab, active, "update", "--yes")
+        assert sh(lab, active, MAIL) == before and failures(lab) == ""
         for node in lab.plan.nodes:
             sh(lab, node, f"cmp {INSTALLED_SUMS} {CHECKOUT_SUMS}")
         switch_over(lab, traffic, healthy(lab))

@@ -23,7 +23,7 @@ SOMETIMES = "sometimes:"
 def commands() -> Set[str]:
     """Return each subcommand and verb of mailha, and the other Python programs in bin/."""
     entries = set()
-    for name, parser in main.parser(main.COMMANDS)[1].items():
+    for name, parser in main.all_parsers().items():
         entries.add(f"command mailha {name}")
         entries.update(f"command mailha {name} {verb}" for verb in parser.subparsers_by_name)
     for program in (CHECKOUT / "bin").glob("mailha-*"):

@@ -6,7 +6,8 @@ from __future__ import annotations
 import pytest
 from cli_machine import activate, call, guarded, kopano, node
 
-from mailha.site import removal, watch_settings
+from mailha.products import removal
+from mailha.site import watch_settings
 
 FENCE = '<primitive id="fence_bob" class="stonith" type="fence_ipmi"/>'
 OTHER = '<primitive id="fence_bob" class="stonith" type="fence_ipmilan"/>'

@@ -5,21 +5,50 @@ import ast
 import re
 from pathlib import Path
 
+import split
+
 import mailha
 
 LIBRARY = Path(mailha.__file__).parent
 SOURCES = {path.relative_to(LIBRARY): path.read_text() for path in LIBRARY.rglob("*.py")}
-PACKAGES = re.findall(r"^([a-z]+)  ", mailha.__doc__, re.MULTILINE)
+PARTS = [part for package in split.PACKAGES for part in package.parts]
 
 
-def test_every_module_is_in_a_listed_package():
-    assert {path.parts[0] for path in SOURCES} == {*PACKAGES, "__init__.py"}
+def part_of(path):
+    return path.parts[0].removesuffix(".py")
 
 
-def test_packages_import_only_packages_listed_before_them():
-    assert [(str(path), imported) for path, source in SOURCES.items() if len(path.parts) > 1
-            for imported in re.findall(r"^\s*from mailha\.(\w+)", source, re.MULTILINE)
-            if PACKAGES.index(imported) > PACKAGES.index(path.parts[0])] == []
+def imports_of(path):
+    """Return the files that the import statements of a module load, with their __init__.py."""
+    names = [".".join(["mailha", *path.parts[:-1]])]
+    for node in ast.walk(ast.parse(SOURCES[path])):
+        if isinstance(node, ast.Import):
+            names += [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            assert node.level == 0, f"{path}: use an absolute import"
+            names += [node.module, *(f"{node.module}.{alias.name}" for alias in node.names)]
+    files = set()
+    for name in names:
+        if name.startswith("mailha."):
+            module = Path(*name.split(".")[1:])
+            files |= {module.with_suffix(".py"), module / "__init__.py"}
+    return files & SOURCES.keys()
+
+
+def test_every_module_is_in_a_listed_part():
+    assert set(map(part_of, SOURCES)) == {*PARTS, "__init__"}
+
+
+def test_no_import_leads_to_a_later_part_or_to_a_package_that_may_be_absent():
+    packages = {path: split.package_of_module(str(path)) for path in SOURCES}
+    wrong = []
+    for path, package in packages.items():
+        for imported in imports_of(path):
+            if PARTS.index(part_of(imported)) > PARTS.index(part_of(path)):
+                wrong.append(f"{path} imports {imported}, which is listed later")
+            if packages[imported].name not in (package.name, *package.needs):
+                wrong.append(f"{path} imports {imported} of the package {packages[imported].name}")
+    assert wrong == [], "see lib/mailha/__init__.py"
 
 
 def test_no_task_is_imported_by_another_task_or_by_the_frame():

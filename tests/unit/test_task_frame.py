@@ -186,7 +186,7 @@ def test_dry_run_changes_nothing(make, line, typed):
 def test_each_option_has_a_dry_run_or_refuses_it():
     pair = serving_pair()
     before = state(pair)
-    for name, parser in main.parser(commands.COMMANDS)[1].items():
+    for name, parser in main.all_parsers().items():
         options = {
             action.option_strings[-1]: action
             for action in parser.arguments

@@ -64,12 +64,11 @@ def require_no_package(machine: Machine) -> None:
     """Raise errors.Failed if the files in /usr belong to a Debian package or an RPM."""
     for query in (["dpkg", "--search"], ["rpm", "--query", "--file"]):
         try:
-            result = machine.children.run([*query, f"{PROGRAMS}/mailha"], timeout=TIMEOUT,
-                                          accept=(0, 1))
+            result = machine.children.run([*query, str(MODULES)], timeout=TIMEOUT, accept=(0, 1))
         except ChildMissing:
             continue
         if result.code == 0:
-            raise errors.Failed(f"{PROGRAMS}/mailha belongs to a package of the system",
+            raise errors.Failed(f"{MODULES} belongs to a package of the system",
                                 remedy="keep using that package, or remove it first")
 
 

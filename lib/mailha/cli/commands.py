@@ -3,9 +3,10 @@
 
 from __future__ import annotations
 
-import importlib
+import importlib.util
 import itertools
 import os
+import textwrap
 
 from mailha import tasks
 
@@ -47,7 +48,7 @@ def _find_tasks() -> dict[str, tasks.HelpLine]:
     lines = {}
     directory = os.path.dirname(tasks.__file__)
     for folder in sorted(os.listdir(directory)):
-        if os.path.exists(os.path.join(directory, folder, "command.py")):
+        if os.path.exists(os.path.join(directory, folder, "__init__.py")):
             lines[folder.replace("_", "-")] = importlib.import_module(f"mailha.tasks.{folder}").HELP
     return lines
 
@@ -69,16 +70,28 @@ COMMANDS = sorted(itertools.chain(*GROUPS.values()))
 
 def module_name(command: str) -> str:
     """Return the name of the module that implements a subcommand."""
+    if command == "removal" and is_installed("setup"):
+        return "mailha.cli.site_removal"
     name = command.replace("-", "_")
     return f"mailha.tasks.{name}.command" if command in TASKS else f"mailha.cli.{name}"
+
+
+def is_installed(command: str) -> bool:
+    """Return False for a command of the package mailha, on a node that has only the agents."""
+    return importlib.util.find_spec(module_name(command)) is not None
 
 
 def overview() -> str:
     """Return the list of commands, for --help and the manual page."""
     width = max(map(len, COMMANDS))
+    absent = [name for name in COMMANDS if not is_installed(name)]
     lines = []
     for heading, group in GROUPS.items():
-        lines.append(f"\n{heading}:")
-        for name, purpose in group.items():
-            lines.append(f"  {name:{width}}  {purpose}")
+        names = [name for name in group if name not in absent]
+        if names:
+            lines.append(f"\n{heading}:")
+        for name in names:
+            lines.append(f"  {name:{width}}  {group[name]}")
+    if absent:
+        lines += ["", *textwrap.wrap(f"The package mailha adds: {', '.join(absent)}.", 79)]
     return "\n".join(lines).strip()

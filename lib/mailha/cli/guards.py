@@ -16,11 +16,10 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
+from mailha.products import guards, target
 from mailha.products.catalog import PRODUCTS
+from mailha.products.guards import FOREIGN, GuardFile, GuardState
 from mailha.services.guards import repair_order
-from mailha.site import guards, target
-from mailha.site.guards import FOREIGN, GuardFile, GuardState
-from mailha.tasks import arguments
 
 DESCRIPTION = """\
 A guard is a drop-in that allows only the cluster to start a systemd unit. The unit then cannot be
@@ -37,7 +36,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                           description="Guard the units of RESOURCE on this node, and check that "
                           "the guards are in effect.")
     on.add_argument("resource", metavar="RESOURCE", help="name of the resource in the cluster")
-    arguments.add_product_option(on, PRODUCTS)
+    target.add_product_option(on, PRODUCTS)
     on.add_argument("--services", nargs="+", metavar="SERVICE",
                     help="the services that RESOURCE runs; needed only if there is no cluster")
     off = verbs.add_parser("off", help="remove the guards of a resource",

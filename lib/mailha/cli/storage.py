@@ -18,13 +18,13 @@ from mailha.cluster.cib import Resource
 from mailha.common import errors
 from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
+from mailha.products import target
 from mailha.products.cyrus import profile, storage_report
 from mailha.products.cyrus.imapd import Imapd
 from mailha.products.cyrus.storage_agent import AGENT
 from mailha.products.cyrus.storage_check import Verdict
 from mailha.products.cyrus.storage_rules import (ANY_LASTING, BLOCK, EPHEMERAL, LASTING, PRODUCTS,
                                                  SPLIT, STRICT, WITH_STATE, Requirements)
-from mailha.site import target
 
 DESCRIPTION = """\
 List the paths in Cyrus's configuration with their mounts and disks, and show

@@ -14,6 +14,7 @@ race                the delay that decides who wins when two nodes try to fence 
 deadline            the time limit of an action
 failures, log       error classes and logging
 metadata            metadata and --help
+removal             refuses the removal of fence agents that are in use
 
 fence_ipmi, ipmi            IPMI 2.0 over LAN
 fence_racadm, shell, ssh    Dell iDRAC over SSH

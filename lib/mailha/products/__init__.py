@@ -3,6 +3,9 @@
 
 product   what the mailha commands need to know about a product
 catalog   the list of all products
+target    the resource that a command names
+guards    list, install and remove the guards of a resource
+removal   refuses the removal of resource agents that are in use
 counters  the counters of a mail store, which a restore must not turn back
 programs  the table of programs that need only configuration changes
 dumps     how each database is dumped and loaded; database_servers finds the server that is meant

@@ -44,8 +44,6 @@ monitor_pause       the pause of the monitors for `mailha run`; service_states s
 watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts
 closed_ports        the ports that a node closes at the floating addresses
 senders             the addresses from which mail leaves; dns_records looks up their PTR and SPF
-guards, target      the guards of a resource, and the resource that a command names
 unit_failures       which units have failed, and why
 replacement         the record of an unfinished `mailha replace`
-removal             prepare a node for the removal of the package
 """

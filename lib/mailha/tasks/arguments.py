@@ -4,9 +4,8 @@
 from __future__ import annotations
 
 import argparse
-from typing import Iterable, Sequence
+from typing import Iterable
 
-from mailha.products.product import Product
 from mailha.tasks import unit
 
 
@@ -26,11 +25,3 @@ def add_ignore_option(parser: argparse.ArgumentParser) -> None:
 def ignore_options(names: Iterable[str]) -> list[str]:
     """Return the options that pass the values of --ignore on to the unit."""
     return [f"--ignore={name}" for name in names]
-
-
-def add_product_option(parser: argparse.ArgumentParser, products: Sequence[Product]) -> None:
-    """Add the option that specifies which product a resource runs."""
-    parser.add_argument("--product", metavar="PRODUCT",
-                        choices=[product.agent.name for product in products],
-                        help="the product that RESOURCE runs, one of %(choices)s; needed only if "
-                             "there is no cluster and several products are installed")

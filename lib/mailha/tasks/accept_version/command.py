@@ -9,12 +9,11 @@ from mailha.cluster.cib import without_instance
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
+from mailha.products import target
 from mailha.products.catalog import MAIL_SERVERS
 from mailha.products.product import ManagedResource
 from mailha.services import release
 from mailha.services.release import Record
-from mailha.site import target
-from mailha.tasks import arguments
 from mailha.tasks.accept_version import approval
 
 DESCRIPTION = """\
@@ -26,7 +25,7 @@ one start of this version on this node."""
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     parser.add_argument("resource", metavar="RESOURCE", help="name of the resource in the cluster")
-    arguments.add_product_option(parser, MAIL_SERVERS)
+    target.add_product_option(parser, MAIL_SERVERS)
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--show", action="store_true", help="only show which version is accepted")
     mode.add_argument("--restored", action="store_true",

@@ -7,6 +7,7 @@ CIB cannot be read, the name is accepted with a warning.
 
 from __future__ import annotations
 
+import argparse
 from typing import Callable, Sequence
 
 from mailha.agent.values import Invalid, Name
@@ -22,6 +23,14 @@ CIB_TIMEOUT = 6.0
 
 PACKAGES_TIMEOUT = 10.0
 """Timeout for looking up an installed product in the package database, in seconds."""
+
+
+def add_product_option(parser: argparse.ArgumentParser, products: Sequence[Product]) -> None:
+    """Add the option that specifies which product a resource runs."""
+    parser.add_argument("--product", metavar="PRODUCT",
+                        choices=[product.agent.name for product in products],
+                        help="the product that RESOURCE runs, one of %(choices)s; needed only if "
+                             "there is no cluster and several products are installed")
 
 
 def find(machine: Machine, name: str, product_name: str | None, products: Sequence[Product],
