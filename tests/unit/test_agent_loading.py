@@ -6,6 +6,8 @@ Without that, 35 of 9,668 monitors in a hundred upgrades loaded modules of two r
 
 from __future__ import annotations
 
+import ast
+import importlib
 import os
 import subprocess
 import sys
@@ -160,6 +162,12 @@ def test_resource_shortage_is_not_reported_as_not_installed(
     with pytest.raises(SystemExit) as caught:
         loading.run("sample")
     assert str(caught.value).startswith("ocf-exit-reason:cannot load mailha: "), "text: exit code 1"
+
+
+def test_each_executable_names_its_module() -> None:
+    for path in [*AGENTS.iterdir(), *AGENTS.with_name("fence").iterdir()]:
+        module = ast.get_docstring(ast.parse(path.read_text())).split()[-1].rstrip(".")
+        assert importlib.import_module(module).AGENT is loading.declaration(path.name)
 
 
 def test_monitor_loads_no_expensive_modules() -> None:
