@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import inspect
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 
 from mailha.agent import loading
 from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Call
+from mailha.services import actions, guards, updating
 
 NAMES = sorted(path.name for path in (Path(__file__).resolve().parents[2] / "agents").iterdir()
                if path.is_file())
@@ -57,6 +59,13 @@ def test_descriptions_exist_and_short_ones_are_one_line(agent: Agent) -> None:
                                                      for parameter in agent.parameters)]:
         assert short and "\n" not in short
         assert long.strip()
+
+
+def test_description_tells_of_the_guard_and_of_the_pause(agent: Agent) -> None:
+    module = inspect.getmodule(agent.action("monitor").handler)
+    runs_services = module is actions or "monitor_unless_updating" in inspect.getsource(module)
+    assert (guards.DESCRIPTION in agent.long) == runs_services
+    assert (updating.DESCRIPTION in agent.long) == runs_services
 
 
 def test_required_actions_exist_with_usable_times(

@@ -50,8 +50,18 @@ mailbox is damaged, or if that unit has failed.
 stop succeeds when no process is left. PostgreSQL and bm-core are killed only at the end of the
 timeout. Other services are killed after 90 s, or after 30 s if they write no data.
 
-A guard in each unit allows only the cluster to start it, so a package update on the standby starts
-nothing. Disable the units to avoid a warning. Leave bm-iptables enabled: start runs it and bm-pimp
+While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
+succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
+the future. If a script fails and leaves services stopped, the pause lasts until you repeat the
+script or run 'mailha run --resume'. A probe never pauses.
+
+For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
+It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
+reports success and starts nothing. The guard stays after a stop, after a reboot, and after the
+resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node.
+
+Because of the guards, a package update on the standby starts nothing.
+Disable the units to avoid a warning. Leave bm-iptables enabled: start runs it and bm-pimp
 before the services. The resource does not run other units, such as memcached and telegraf.</longdesc>
 <shortdesc lang="en">Runs the services of a BlueMind mail server</shortdesc>
 <parameters>

@@ -60,7 +60,17 @@ behind by a crash. It does not touch other instances.
 
 With several instances, systemd runs each one as mailha-cyrus@RESOURCE.service, which comes with
 this package and is never enabled. The distribution's cyrus-imapd.service must not run on these
-nodes, because it would listen on every address.</longdesc>
+nodes, because it would listen on every address.
+
+For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
+It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
+reports success and starts nothing. The guard stays after a stop, after a reboot, and after the
+resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node.
+
+While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
+succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
+the future. If a script fails and leaves services stopped, the pause lasts until you repeat the
+script or run 'mailha run --resume'. A probe never pauses.</longdesc>
 <shortdesc lang="en">Runs the Cyrus IMAP server of a node, or one of several</shortdesc>
 <parameters>
 <parameter name="ip" required="0" unique-group="ip">

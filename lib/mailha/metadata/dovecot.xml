@@ -46,8 +46,17 @@ A Dovecot that has reached a process_limit or client_limit, is slow, or is block
 The stop action terminates every Dovecot process, including those whose master has died, and
 verifies that no process is still using the disk.
 
-Dovecot runs as a systemd unit, and a drop-in prevents it from being started outside the cluster.
-The drop-in also gives Dovecot the same host name on all nodes (DOVECOT_HOSTNAME), so that it does
+While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
+succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
+the future. If a script fails and leaves services stopped, the pause lasts until you repeat the
+script or run 'mailha run --resume'. A probe never pauses.
+
+For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
+It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
+reports success and starts nothing. The guard stays after a stop, after a reboot, and after the
+resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node.
+
+The guard also gives Dovecot the same host name on all nodes (DOVECOT_HOSTNAME), so that it does
 not wait for locks held by a dead node. The start action removes the lock files with that host name
 from the mail disks, because their PIDs may belong to other processes by now.</longdesc>
 <shortdesc lang="en">Runs the Dovecot server on a node</shortdesc>

@@ -47,7 +47,16 @@ stop succeeds when no process is left. It sends one SIGTERM to each service, and
 that does not exit within 3 to 90 s. A server that is upgrading its database is killed only at the
 end of the timeout. The start and stop timeouts are long, so that an upgrade is not interrupted.
 
-A guard in each unit allows only the cluster to start it. Disable the units to avoid a warning.</longdesc>
+For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
+It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
+reports success and starts nothing. The guard stays after a stop, after a reboot, and after the
+resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node.
+Disable the units to avoid a warning.
+
+While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
+succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
+the future. If a script fails and leaves services stopped, the pause lasts until you repeat the
+script or run 'mailha run --resume'. A probe never pauses.</longdesc>
 <shortdesc lang="en">Runs the services of a Kopano groupware server</shortdesc>
 <parameters>
 <parameter name="services" required="0">

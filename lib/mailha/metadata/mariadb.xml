@@ -54,8 +54,16 @@ stop succeeds when no process of the unit is left. It kills the processes shortl
 timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB recovers
 from that as it does from a power cut.
 
-A guard allows only the cluster to start the unit. Add a drop-in with AssertPathIsMountPoint= for
-the data directory; the examples include one.</longdesc>
+While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
+succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
+the future. If a script fails and leaves services stopped, the pause lasts until you repeat the
+script or run 'mailha run --resume'. A probe never pauses.
+
+For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
+It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
+reports success and starts nothing. The guard stays after a stop, after a reboot, and after the
+resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node.
+Add a drop-in with AssertPathIsMountPoint= for the data directory; the examples include one.</longdesc>
 <shortdesc lang="en">Runs MariaDB and restarts it when it hangs</shortdesc>
 <parameters>
 <parameter name="unit" required="0" unique-group="unit">

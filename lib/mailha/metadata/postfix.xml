@@ -55,7 +55,17 @@ Any other file system at the queue directory stays mounted.
 
 On the standby, mailha-postfix.service sends mail from local programs, such as cron, to the
 floating address. For mail to other domains, the addresses of the nodes must be in mynetworks on the
-active node; 'mailha setup' adds them.</longdesc>
+active node; 'mailha setup' adds them.
+
+For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
+It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
+reports success and starts nothing. The guard stays after a stop, after a reboot, and after the
+resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node.
+
+While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
+succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
+the future. If a script fails and leaves services stopped, the pause lasts until you repeat the
+script or run 'mailha run --resume'. A probe never pauses.</longdesc>
 <shortdesc lang="en">Runs Postfix with a queue that moves with the mail</shortdesc>
 <parameters>
 <parameter name="queue_dir" required="1" unique-group="queue_dir">

@@ -32,7 +32,8 @@ the machine stay visible below a directory that moves. Stale mbox lock files in 
 removed. A directory gets the options, such as nosuid, that the list has for it.
 
 If config-sync has not just updated this node, start then gets the changes that the former active
-node has not sent. It waits at most 20 seconds for that node, and succeeds without it.
+node has not sent. It waits at most 20 seconds for that node, and succeeds without it. These
+changes, most of them in /etc, stay after a stop; 'mailha sync restore' recovers a replaced file.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 

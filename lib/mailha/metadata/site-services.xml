@@ -25,7 +25,7 @@
 <longdesc lang="en">Runs systemd units that move with the mail and have no dedicated agent: databases, directory
 servers, filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
 /etc/mailha/site.json on both nodes. The list is not a parameter, so adding a service does
-not restart anything. A guard keeps each unit from starting on the standby.
+not restart anything.
 
 start starts all units of its part together, and waits up to one minute until each listens on a
 socket that it had on the single server. A service that does not come up causes only a warning.
@@ -47,7 +47,20 @@ The agent does not connect to a service, so it does not notice one that hangs.
 If Docker is the mail server, the mailserver part also watches the containers. It restarts one that
 has been stopped for a minute, or that hangs. One that is full or slow, or has banned the node, is
 only "degraded". After a container's start, Postfix's queue is flushed when the filters listen. The
-stop succeeds only when no container has a process.</longdesc>
+stop succeeds only when no container has a process.
+
+For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
+It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
+reports success and starts nothing. The guard stays after a stop, after a reboot, and after the
+resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node.
+This agent also writes the missing guards of the site's other resources; 'mailha guards show' lists
+them all. The start of the services part merges the accounts that config-sync has received into
+/etc/passwd, /etc/shadow, /etc/group, /etc/gshadow and /etc/hosts. A stop does not undo that.
+
+While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
+succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
+the future. If a script fails and leaves services stopped, the pause lasts until you repeat the
+script or run 'mailha run --resume'. A probe never pauses.</longdesc>
 <shortdesc lang="en">Runs the services or the jobs of a mail site</shortdesc>
 <parameters>
 <parameter name="part" required="0" unique-group="part">

@@ -29,6 +29,13 @@ from mailha.services.service import Service
 DIRECTORY = "/etc/systemd/system"
 NAME = "zz-mailha.conf"
 
+DESCRIPTION = f"""\
+For each systemd unit that it runs, start writes a guard: {DIRECTORY}/UNIT.d/{NAME}.
+It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
+reports success and starts nothing. The guard stays after a stop, after a reboot, and after the
+resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node."""
+"""A paragraph for the meta-data of each agent that writes guards."""
+
 # The beginning of a guard's first line. The name of the resource follows.
 MARK = "# mailha guard of the cluster resource "
 

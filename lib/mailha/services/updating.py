@@ -31,6 +31,13 @@ ANNOUNCEMENT = "/run/mailha/update/in-place"
 the future, at which the announcement expires.
 """
 
+DESCRIPTION = f"""\
+While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
+succeeds without any check, as long as {ANNOUNCEMENT} has a modification time in
+the future. If a script fails and leaves services stopped, the pause lasts until you repeat the
+script or run 'mailha run --resume'. A probe never pauses."""
+"""A paragraph for the meta-data of each agent that uses monitor_unless_updating()."""
+
 EXPIRES_AFTER = 600.0
 """If no update has been seen for this many seconds, the next one counts as a new update."""
 

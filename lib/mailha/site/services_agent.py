@@ -23,7 +23,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import Unit
-from mailha.services import contents, flush_request, health, records, silence, updating
+from mailha.services import contents, flush_request, guards, health, records, silence, updating
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
 from mailha.services.grace_period import FaultTimer
 from mailha.services.service import SYSTEMD, Group, Service
@@ -347,7 +347,7 @@ AGENT = Agent(
 Runs systemd units that move with the mail and have no dedicated agent: databases, directory
 servers, filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
 {contents.FILE} on both nodes. The list is not a parameter, so adding a service does
-not restart anything. A guard keeps each unit from starting on the standby.
+not restart anything.
 
 start starts all units of its part together, and waits up to one minute until each listens on a
 socket that it had on the single server. A service that does not come up causes only a warning.
@@ -369,7 +369,14 @@ The agent does not connect to a service, so it does not notice one that hangs.
 If Docker is the mail server, the mailserver part also watches the containers. It restarts one that
 has been stopped for a minute, or that hangs. One that is full or slow, or has banned the node, is
 only "degraded". After a container's start, Postfix's queue is flushed when the filters listen. The
-stop succeeds only when no container has a process.""",
+stop succeeds only when no container has a process.
+
+{guards.DESCRIPTION}
+This agent also writes the missing guards of the site's other resources; 'mailha guards show' lists
+them all. The start of the services part merges the accounts that config-sync has received into
+/etc/passwd, /etc/shadow, /etc/group, /etc/gshadow and /etc/hosts. A stop does not undo that.
+
+{updating.DESCRIPTION}""",
     parameters=(
         Parameter("part", Choice(*PARTS), default=SERVICES, unique_group="part",
                   short="which of the site's units to run",

@@ -390,7 +390,8 @@ files by hand. 'mailha sync diff' shows which files differ and why they are not 
 
 The 'site' profile replicates all of /etc and /usr/local except the node-specific files, and never
 withholds a file because of its content. It also merges users, passwords and /etc/hosts entries into
-the standby's own files.
+the standby's own files. start completes a pending merge, and with every profile runs the pending
+commands for received files, such as postmap. A stop undoes none of these changes to /etc.
 
 The nodes must be paired once. If root can log in to the other node, run 'mailha sync pair NODE'.
 Otherwise run 'mailha sync pair --offer' on each node, and pass the printed line to '--accept' on

@@ -13,6 +13,7 @@ from mailha.agent.values import Path, Paths, Release, Seconds, Words
 from mailha.products.bluemind.mailserver import BlueMind
 from mailha.products.bluemind.profile import CONFIGURATION_DIRECTORY, DOCUMENTS, RELEASES, SERVICES
 from mailha.products.bluemind.validation import findings
+from mailha.services import guards, updating
 from mailha.services.actions import actions
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
@@ -82,7 +83,7 @@ def contradictions(parameters: Mapping[str, Any]) -> Iterable[str]:
 AGENT = Agent(
     "bluemind",
     short="Runs the services of a BlueMind mail server",
-    long="""\
+    long=f"""\
 Runs the services of BlueMind 3.x, 4.x and 5.x (bm-core, Cyrus or the core's own IMAP, Postfix,
 PostgreSQL, Elasticsearch, nginx and all others) as one resource. Put it last in a group, after
 ocf:mailha:fencing-guard, the Filesystem resources for the shared directories, the IPaddr2 resource
@@ -111,8 +112,12 @@ mailbox is damaged, or if that unit has failed.
 stop succeeds when no process is left. PostgreSQL and bm-core are killed only at the end of the
 timeout. Other services are killed after 90 s, or after 30 s if they write no data.
 
-A guard in each unit allows only the cluster to start it, so a package update on the standby starts
-nothing. Disable the units to avoid a warning. Leave bm-iptables enabled: start runs it and bm-pimp
+{updating.DESCRIPTION}
+
+{guards.DESCRIPTION}
+
+Because of the guards, a package update on the standby starts nothing.
+Disable the units to avoid a warning. Leave bm-iptables enabled: start runs it and bm-pimp
 before the services. The resource does not run other units, such as memcached and telegraf.""",
     parameters=PARAMETERS,
     actions=actions(BlueMind, to_start=900, to_stop=600, to_answer=90),

@@ -11,6 +11,7 @@ from mailha.node.sockets import canonical
 from mailha.products.cyrus.mailserver import Cyrus
 from mailha.products.cyrus.profile import USER
 from mailha.products.cyrus.validation import findings
+from mailha.services import guards, updating
 from mailha.services.actions import actions
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
@@ -90,7 +91,7 @@ def contradictions(parameters: Mapping[str, Any]) -> Iterable[str]:
 AGENT = Agent(
     "cyrus",
     short="Runs the Cyrus IMAP server of a node, or one of several",
-    long="""\
+    long=f"""\
 Without parameters, this agent runs the distribution's Cyrus IMAP. Unlike systemd, it also detects
 when Cyrus hangs or when one of its services is missing. Put it in a group after
 ocf:mailha:fencing-guard, the Filesystem resources for its data, and ocf:mailha:cyrus-storage.
@@ -129,7 +130,11 @@ behind by a crash. It does not touch other instances.
 
 With several instances, systemd runs each one as mailha-cyrus@RESOURCE.service, which comes with
 this package and is never enabled. The distribution's cyrus-imapd.service must not run on these
-nodes, because it would listen on every address.""",
+nodes, because it would listen on every address.
+
+{guards.DESCRIPTION}
+
+{updating.DESCRIPTION}""",
     parameters=PARAMETERS,
     actions=actions(Cyrus, to_start=600, to_stop=300),
     check=contradictions,

@@ -7,13 +7,14 @@ from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Boolean
 from mailha.products.dovecot.mailserver import Dovecot
 from mailha.products.dovecot.validation import findings
+from mailha.services import guards, updating
 from mailha.services.actions import actions
 from mailha.services.parameters import MANUAL_NODE, require_stonith
 
 AGENT = Agent(
     "dovecot",
     short="Runs the Dovecot server on a node",
-    long="""\
+    long=f"""\
 Runs the distribution's Dovecot 2.3 or 2.4. It needs no parameters: it reads the mail location, the
 listen addresses and the users from doveconf and from the user database. Put it last in a group,
 after ocf:mailha:fencing-guard, the Filesystem resources for the mail, and the IPaddr2 resource for
@@ -38,8 +39,11 @@ A Dovecot that has reached a process_limit or client_limit, is slow, or is block
 The stop action terminates every Dovecot process, including those whose master has died, and
 verifies that no process is still using the disk.
 
-Dovecot runs as a systemd unit, and a drop-in prevents it from being started outside the cluster.
-The drop-in also gives Dovecot the same host name on all nodes (DOVECOT_HOSTNAME), so that it does
+{updating.DESCRIPTION}
+
+{guards.DESCRIPTION}
+
+The guard also gives Dovecot the same host name on all nodes (DOVECOT_HOSTNAME), so that it does
 not wait for locks held by a dead node. The start action removes the lock files with that host name
 from the mail disks, because their PIDs may belong to other processes by now.""",
     parameters=(

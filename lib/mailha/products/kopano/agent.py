@@ -14,6 +14,7 @@ from mailha.products.kopano.mailserver import Kopano
 from mailha.products.kopano.profile import (CONFIGURATION_DIRECTORY, DATA_DIRECTORY,
                                             DEFAULT_SERVICES, PROGRAM_DIRECTORY, SERVICES)
 from mailha.products.kopano.validation import findings
+from mailha.services import guards, updating
 from mailha.services.actions import actions
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
@@ -71,7 +72,7 @@ def contradictions(parameters: Mapping[str, Any]) -> Iterable[str]:
 AGENT = Agent(
     "kopano",
     short="Runs the services of a Kopano groupware server",
-    long="""\
+    long=f"""\
 Runs the services of Kopano Core 8.x to 11.x (server, spooler, dagent, monitor, gateway, ical and
 others) as one resource. Put it last in a group, after ocf:mailha:fencing-guard, the Filesystem
 resource for /var/lib/kopano and the IPaddr2 resource for Kopano's address. Use an order constraint
@@ -97,7 +98,10 @@ stop succeeds when no process is left. It sends one SIGTERM to each service, and
 that does not exit within 3 to 90 s. A server that is upgrading its database is killed only at the
 end of the timeout. The start and stop timeouts are long, so that an upgrade is not interrupted.
 
-A guard in each unit allows only the cluster to start it. Disable the units to avoid a warning.""",
+{guards.DESCRIPTION}
+Disable the units to avoid a warning.
+
+{updating.DESCRIPTION}""",
     parameters=PARAMETERS,
     actions=actions(Kopano, to_start=600, to_stop=600),
     check=contradictions,

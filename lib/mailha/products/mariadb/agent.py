@@ -22,7 +22,7 @@ from mailha.node.machine import Machine
 from mailha.products.mariadb import database, durability, release
 from mailha.products.mariadb.database import DatabaseAddress
 from mailha.products.mariadb.durability import Danger
-from mailha.services import data, disk_hang, health, managers, records, silence, updating
+from mailha.services import data, disk_hang, guards, health, managers, records, silence, updating
 from mailha.services.grace_period import FaultTimer
 from mailha.services.health import STARTING, STOPPING
 from mailha.services.launch import Launcher
@@ -291,7 +291,7 @@ def _group(call: Call, machine: Machine, unit: str = "") -> Group:
 AGENT = Agent(
     "mariadb",
     short="Runs MariaDB and restarts it when it hangs",
-    long="""
+    long=f"""
 Runs the systemd unit of a MariaDB or MySQL server. Use it in place of systemd:mariadb, which does
 not notice a server that hangs.
 
@@ -324,8 +324,10 @@ stop succeeds when no process of the unit is left. It kills the processes shortl
 timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB recovers
 from that as it does from a power cut.
 
-A guard allows only the cluster to start the unit. Add a drop-in with AssertPathIsMountPoint= for
-the data directory; the examples include one.
+{updating.DESCRIPTION}
+
+{guards.DESCRIPTION}
+Add a drop-in with AssertPathIsMountPoint= for the data directory; the examples include one.
 """,
     parameters=(
         Parameter(

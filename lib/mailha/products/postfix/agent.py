@@ -14,6 +14,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import SystemdUnavailable, Unit
 from mailha.products.postfix import busy, integrity, listeners, queue
+from mailha.services import guards, updating
 from mailha.services.actions import actions
 from mailha.services.banners import BadBanner
 from mailha.services.mailserver import MailServer
@@ -131,7 +132,7 @@ def unit_name(units: Mapping[str, Unit]) -> str:
 AGENT = Agent(
     "postfix",
     short="Runs Postfix with a queue that moves with the mail",
-    long="""\
+    long=f"""\
 Runs the distribution's Postfix in front of Cyrus, Kopano or another mail server. Its queue is on
 the mail disk, so after a failover the other node delivers the messages that were accepted but not
 yet delivered.
@@ -165,7 +166,11 @@ Any other file system at the queue directory stays mounted.
 
 On the standby, mailha-postfix.service sends mail from local programs, such as cron, to the
 floating address. For mail to other domains, the addresses of the nodes must be in mynetworks on the
-active node; 'mailha setup' adds them.""",
+active node; 'mailha setup' adds them.
+
+{guards.DESCRIPTION}
+
+{updating.DESCRIPTION}""",
     parameters=(
         Parameter("queue_dir", Path(), required=True, unique_group="queue_dir",
                   short="directory for the queue, on the mail disk",
