@@ -222,12 +222,16 @@ class Validation:
             return errors.NotAllowedHere(f"the unit {unit} of service {name} is masked",
                                          remedy=f"systemctl unmask {shlex.quote(unit)}")
         if status.load == "not-found":
-            alternative = self.without_units()
+            remedies = [f"install {self.package(name)}"]
+            if "services" in self._call.parameters:
+                remedies.append(f"remove {name} from the 'services' parameter")
+            if alternative := self.without_units():
+                remedies.append(alternative)
+            if len(remedies) > 1:
+                remedies[-1] = f"or {remedies[-1]}"
             return errors.NotInstalled(
                 f"the unit {unit} of service {name} does not exist on this node",
-                remedy=f"install {self.package(name)}, " + (
-                    f"remove {name} from the 'services' parameter, or {alternative}" if alternative
-                    else f"or remove {name} from the 'services' parameter"))
+                remedy=", ".join(remedies))
         if status.load != "loaded":
             return errors.NotAllowedHere(f"systemd cannot load {unit} ({status.load})",
                                          remedy=f"see 'systemctl status {shlex.quote(unit)}'")
@@ -245,8 +249,9 @@ class Validation:
         path = self.resolved_service(name).program
         if self._machine.files.exists(path):
             return None
+        alternative = ", or set binary_dir" if "binary_dir" in self._call.parameters else ""
         return errors.NotInstalled(f"{path} of service {name} does not exist on this node",
-                                   remedy=f"install {self.package(name)}, or set binary_dir")
+                                   remedy=f"install {self.package(name)}{alternative}")
 
     def _missing_address(self, name: str, listening: Listening) -> errors.MailhaError:
         """Return the error for a listen address that is not on this node."""
