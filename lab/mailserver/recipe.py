@@ -54,3 +54,6 @@ rm -f /etc/rc?.d/S*postfix /etc/rc?.d/S*dovecot /etc/mailname
 GUARDED_DOVECOT = Recipe("banning", (*DOVECOT.packages, "fail2ban", "opendkim"),
                          before=DOVECOT.before, after=DOVECOT.after)
 """The same with fail2ban and OpenDKIM, for machines that do not boot."""
+
+DATABASES = Recipe("databases", ("slapd", "ldap-utils", "redis-server", "postgresql"))
+"""The databases other than MariaDB, for machines that do not boot."""

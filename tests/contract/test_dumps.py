@@ -6,11 +6,11 @@ import os
 import pytest
 from exchanging import documented
 
+from mailserver.recipe import DATABASES
 from twonode import image, layer
 from twonode.bare import BareSandbox
 
 SUITE = "bookworm"
-DATABASES = layer.Recipe("databases", ("slapd", "ldap-utils", "redis-server", "postgresql"))
 DUMPS = "/var/backups/mailha/dumps"
 
 # The dump and the load of one database, as the two commands run them.

@@ -22,7 +22,7 @@ import time
 
 TYPE_CHECKING = False       # importing typing would double the cost of meta-data
 if TYPE_CHECKING:
-    from typing import Any
+    from typing import Any, Callable
 
 AGENT_MODULES = {"address-command": "mailha.site.address_agent",
                  "config-sync": "mailha.sync.agent",
@@ -75,19 +75,26 @@ def declaration(name: str) -> Any:
 
 
 def run(name: str) -> None:
-    """Run an agent and exit. Raises ImportError if the library is incomplete.
+    """Run an agent and exit. Raises ImportError if the library is incomplete."""
+    if sys.argv[1:] == ["meta-data"] and name not in FENCE_AGENTS and _print_metadata(name):
+        return
+    load_and_run(lambda: declaration(name), is_fence_agent=name in FENCE_AGENTS)
+
+
+def load_and_run(declare: Callable[[], object], *, is_fence_agent: bool = False) -> None:
+    """Run the agent that declare() imports and returns. Raises ImportError if it cannot be loaded.
 
     If the node is out of memory or file descriptors, the agent exits with 1 instead. An ImportError
     is reported as "not installed", which would ban the resource from the node.
+
+    During an upgrade, mailha.validation of another release calls this, so keep the signature.
     """
-    if sys.argv[1:] == ["meta-data"] and name not in FENCE_AGENTS and _print_metadata(name):
-        return
     # Postpone garbage collection: during imports it costs 5 % of a monitor and frees nothing.
     gc.set_threshold(100_000)
     failure = None
     try:
-        runner = importlib.import_module(RUNNERS[name in FENCE_AGENTS])
-        agent = declaration(name)
+        runner = importlib.import_module(RUNNERS[is_fence_agent])
+        agent = declare()
     except Exception as error:      # a mix of two releases can raise any exception
         failure = error
     try:
