@@ -16,6 +16,7 @@ fence-agents-mailha, which needs mailha-common
 
 resource-agents-mailha, which needs mailha-common
     services    a group of services as one resource: start, stop, monitor, guards, records
+    validation  the validation library: what an agent outside mailha may import
     sync        config-sync: the replication of configuration from the active node
     products    one package for each mail server, MTA or database; a table of the other programs
     From the last three parts, the program `mailha` with the commands that the agents need:
@@ -39,7 +40,8 @@ mailha, which needs mailha-common, fence-agents-mailha, resource-agents-mailha
     tasks       one folder for each task, such as setup or switchover, and the frame that runs them
     cli         the tool mailha: its parser, and the commands that are not tasks
 
-The commands and the agents are the interface of mailha. These modules may change in any release.
+The interface of mailha is its commands, its agents and mailha.validation. All other modules may
+change in any release.
 
 The timeouts on which users rely are marked: grep -rn Guarantee: lib
 """
