@@ -27,7 +27,7 @@ def test_cluster_starts_recovers_and_stops_the_daemon(make_lab):
     lab = make_lab(layers=(DATABASES,))
     for node in lab.plan.nodes:
         lab.copy_in(node, "/root/openldap", EXAMPLE.encode())
-        sh(lab, node, f"systemctl disable --now slapd; cd /root\n{INSTALL}")
+        sh(lab, node, f"systemctl stop slapd; cd /root\n{INSTALL}")
     sh(lab, "alice", CONFIGURE)
     assert sh(lab, "alice", ASK) == "anonymous"
     assert "value=0" in sh(lab, "alice", "crm_failcount --query --resource ldap")

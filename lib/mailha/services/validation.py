@@ -193,7 +193,8 @@ class Validation:
             service = service.run_by(self.units[name])
             path = self.command(name)[0]
             # Prefer the program's path from ExecStart=, unless the unit runs a shell or a wrapper.
-            if path and _basename(path) == _basename(service.program):
+            # An init script is a wrapper that has the name of its program.
+            if path and _basename(path) == _basename(service.program) and "/init.d/" not in path:
                 service = service._replace(program=os.path.realpath(path))
         return service
 
