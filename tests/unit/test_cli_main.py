@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import importlib
 import io
+import json
 import os
 import re
 import shutil
@@ -152,6 +153,13 @@ def test_internal_error_is_one_line_with_its_location(monkeypatch: pytest.Monkey
     assert perform(["accept-version", "--show", "mail"], machine, Terminal(None, err)) == 1
     assert re.fullmatch(r"mailha: internal error: ZeroDivisionError at .*: a line and another; "
                         r"please report this bug to the authors of mailha\n", err.getvalue())
+
+
+def test_deeply_nested_input_is_no_internal_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(accept_version, "run", lambda *_: json.loads("[" * 1_000_000))
+    err = io.StringIO()
+    assert perform(["accept-version", "--show", "mail"], node(), Terminal(None, err)) == 1
+    assert "nested too deeply" in err.getvalue() and "internal error" not in err.getvalue()
 
 
 @given(st.lists(st.one_of(st.sampled_from(["guards", "accept-version", "on", "off", "show", "--all",
