@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import errno
 import itertools
 import json
 import os
@@ -308,3 +309,20 @@ def test_plan_warns_of_counters_that_stay_behind(saved, tmp_path, agent, problem
     exchange = Exchange(saved, tmp_path / "disk")
     [warning] = counters.plan(exchange, exchange.saved)
     assert problem in warning and "'Message numbers' in" in warning
+
+
+@pytest.mark.parametrize("number, warns", [(errno.EIO, True), (errno.ENAMETOOLONG, False)])
+def test_directory_that_cannot_be_listed_is_named(saved, tmp_path, monkeypatch, number, warns):
+    def scandir(path, real=os.scandir):
+        if str(path).endswith("/anna"):
+            raise OSError(number, os.strerror(number))
+        return real(path)
+
+    fill(saved / "mail", {"anna/dovecot-uidlist": UIDLIST, "bert/dovecot-uidlist": UIDLIST})
+    exchange = Exchange(saved, tmp_path / "disk")
+    fill(exchange.mail, {"anna/dovecot-uidlist": UIDLIST, "bert/dovecot-uidlist": UIDLIST})
+    monkeypatch.setattr(os, "scandir", scandir)
+    planned = "".join(counters.plan(exchange, exchange.saved))
+    for warning in planned, counters._raise_folders(exchange, exchange.saved):
+        assert ("/mail/anna (Input/output error)" in warning) if warns else not warning
+    assert (exchange.mail / "bert/dovecot-uidlist").read_text() != UIDLIST

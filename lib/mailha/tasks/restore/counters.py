@@ -8,6 +8,7 @@ of the users is needed, and the server may run in a container. Kopano counts in 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 from typing import Iterator
 
@@ -43,16 +44,16 @@ def plan(restore: Restore, saved: ExtractedBackup) -> Iterator[str]:
             yield _warning("Kopano's database is not in the backup, so its counters are not raised")
     else:
         found, readable = set(), set()
+        unlisted: list[str] = []
         for place in restore.record.places:
             top = saved.directory + place.saved
-            for folder, name in _find(place, top):
+            for folder, name in _find(place, top, unlisted):
                 found.add(place.saved + folder)
                 if _read(top, folder, name):
                     readable.add(place.saved + folder)
         if not found:
             yield _warning("mailha finds no folder of Dovecot or Cyrus whose UIDs it can raise")
-        elif found - readable:
-            yield _unreadable(found - readable)
+        yield from _skipped(found - readable, unlisted)
 
 
 def undo_warning() -> str:
@@ -96,22 +97,29 @@ def _warning(problem: str) -> str:
     )
 
 
-def _unreadable(folders: set[str]) -> str:
-    names = errors.printable(errors.join_names(sorted(folders)))
-    return _warning(f"the index in {names} is damaged or has an unknown format")
+def _skipped(damaged: set[str], unlisted: list[str]) -> Iterator[str]:
+    """Yield the warnings for the folders whose counters stay as they are."""
+    if damaged:
+        names = errors.printable(errors.join_names(sorted(damaged)))
+        yield _warning(f"the index in {names} is damaged or has an unknown format")
+    if unlisted:
+        names = errors.printable(errors.join_names(sorted(unlisted)))
+        yield _warning(f"cannot list {names}, so the UIDs of the folders there are not raised")
 
 
 def _gap(restore: Restore, saved: ExtractedBackup) -> int:
     return counters.gap(restore.machine.clock.wall() - saved.facts.time)
 
 
-def _find(place: DataPlace, top: str) -> Iterator[tuple[str, str]]:
-    """Yield the directory below `top` and the name of each file with counters."""
+def _find(place: DataPlace, top: str, unlisted: list[str]) -> Iterator[tuple[str, str]]:
+    """Yield the directory below `top` and the name of each file with counters.
+
+    unlisted: receives each directory that cannot be listed, with the reason.
+    """
     pending = [""]
     while pending:
         folder = pending.pop()
-        # A user can make a path that is too long. The mail server cannot open that either.
-        with contextlib.suppress(OSError):
+        try:
             for entry in list(os.scandir(top + folder)):
                 if entry.is_dir(follow_symlinks=False):
                     path = f"{folder}/{entry.name}"
@@ -119,6 +127,10 @@ def _find(place: DataPlace, top: str) -> Iterator[tuple[str, str]]:
                         pending.append(path)
                 elif entry.name in _FILES:
                     yield folder, entry.name
+        except OSError as error:
+            # A user can make a path that is too long. The mail server cannot open that either.
+            if error.errno not in (errno.ENAMETOOLONG, errno.ENOENT):
+                unlisted.append(f"{place.path}{folder} ({error.strerror})")
 
 
 def _read(top: str, folder: str, name: str) -> FolderCounters | None:
@@ -133,10 +145,11 @@ def _read(top: str, folder: str, name: str) -> FolderCounters | None:
 def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
     record, gap = restore.record, _gap(restore, saved)
     found, readable = set(), set()
+    unlisted: list[str] = []
     for place in record.places:
         previous = f"/{directories.aside(record, place.disk)}{place.inside}"
         with directories.opened(place.disk, place.inside) as top:
-            for folder, name in _find(place, top):
+            for folder, name in _find(place, top, unlisted):
                 found.add(place.path + folder)
                 restored, present = _read(top, folder, name), None
                 if restored is None:
@@ -148,7 +161,7 @@ def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
                 if raised != restored:
                     with directories.opened(top, folder) as directory:
                         _FILES[name].write(f"{directory}/{name}", raised)
-    return _unreadable(found - readable) if found - readable else ""
+    return "\n".join(_skipped(found - readable, unlisted))
 
 
 def _kopano_directories(saved: ExtractedBackup) -> list[str]:
