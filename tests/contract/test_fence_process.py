@@ -75,7 +75,10 @@ def wait_for(path):
     "time.sleep(1000)", "import threading\nthreading.Event().wait()", "while True:\n    pass"],
     ids=["sleep", "event", "spins"])
 def test_hung_agent_exits_at_its_deadline(tmp_path, body):
-    result = run(make(tmp_path, body, seconds=0.4))
+    # On a busy machine, the agent may need more than its time to reach the body. So the imports do
+    # not count, and the ordinary deadline cannot expire before the alarm.
+    only_alarm = f"run.loading.start_time = time.monotonic\ndeadline.RESERVED_TIME = -{LIMIT}"
+    result = run(make(tmp_path, body, seconds=0.4, more=only_alarm))
     assert (result.returncode, result.stdout) == (1, "")
     assert result.stderr.startswith("off at 192.0.2.7 timed out after ")
     assert "the agent was blocked" in result.stderr
