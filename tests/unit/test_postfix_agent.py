@@ -8,6 +8,7 @@ import shutil
 
 import pytest
 from fake_machine import FakeMachine
+from synced_disk import SyncedDisk
 
 from mailha.common import errors
 from mailha.node.sockets import ANY_ADDRESS
@@ -35,6 +36,23 @@ def test_local_message_moves_to_the_shared_queue(message):
     queue._move_message(str(old), str(new))
     assert new.read_bytes() == MESSAGE and new.stat().st_mode & 0o777 == 0o700
     assert not old.exists()
+
+
+def test_power_cut_after_the_move_does_not_lose_the_message(message, tmp_path, monkeypatch):
+    """The queues are on two disks, so the deletion may reach its disk first."""
+    old, new = message
+    disk, deleted = SyncedDisk(monkeypatch, tmp_path), []
+    monkeypatch.setattr(os, "unlink", lambda path: deleted.append((path, disk.is_durable(new))))
+    queue._move_message(str(old), str(new))
+    assert deleted == [(str(old), True)]
+
+
+def test_message_is_on_the_disk_before_it_is_marked_as_complete(message, monkeypatch):
+    old, new = message
+    synced = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor)))
+    queue._move_message(str(old), str(new))
+    assert (synced[0].st_size, synced[0].st_mode & 0o777) == (len(MESSAGE), 0o600)
 
 
 def test_message_that_is_being_written_stays(message):
@@ -163,6 +181,14 @@ def test_queue_chowned_by_an_earlier_release_is_searched(tmp_path, walks):
     (tmp_path / ownership.MARK).write_text(f"{os.getuid() + 1}\n")
     ownership.adopt(str(tmp_path), os.getuid() + 1)
     assert walks
+
+
+def test_power_cut_during_the_change_of_owner_leaves_no_mark(tmp_path, walks, monkeypatch):
+    disk, mark, seen = SyncedDisk(monkeypatch, tmp_path), tmp_path / ownership.MARK, []
+    monkeypatch.setattr(os, "fwalk",
+                        lambda top: seen.append((mark.exists(), disk.is_durable(mark))) or ())
+    ownership.adopt(str(tmp_path), os.getuid() + 1)
+    assert seen == [(False, True)]
 
 
 SMTPD = "{} inet n - y - - smtpd\n"

@@ -237,8 +237,12 @@ def write_atomic(path: str, data: bytes, mode: int = 0o644) -> None:
     except OSError:
         _unlink(temporary)
         raise
-    # Sync the directory to make the rename durable.
-    descriptor = os.open(directory or "/", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    sync_directory(directory or "/")
+
+
+def sync_directory(path: str) -> None:
+    """Make the new, renamed and deleted names in a directory durable. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
     finally:

@@ -10,6 +10,8 @@ import contextlib
 import os
 import stat
 
+from mailha.node.files import sync_directory
+
 MESSAGES = ("active", "bounce", "corrupt", "defer", "deferred", "flush", "hold", "incoming",
             "saved", "trace")
 """The queue subdirectories in which every file and directory belongs to Postfix's user."""
@@ -34,7 +36,7 @@ def adopt(shared: str, uid: int) -> None:
         return
     with contextlib.suppress(FileNotFoundError):
         os.unlink(f"{shared}/{MARK}")
-    _sync_directory(shared)
+    sync_directory(shared)
     for part in (*MESSAGES, MAILDROP):
         if os.path.isdir(f"{shared}/{part}"):
             _change_owner(shared, part, uid)
@@ -67,11 +69,3 @@ def _change_owner(shared: str, part: str, uid: int) -> None:
             belongs_to_sender = part == MAILDROP and status.st_mode & stat.S_IROTH
             if status.st_uid != uid and not belongs_to_sender:
                 os.chown(name, uid, -1, dir_fd=directory, follow_symlinks=False)
-
-
-def _sync_directory(path: str) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

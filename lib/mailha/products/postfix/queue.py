@@ -19,6 +19,7 @@ from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node import labels, mounts
+from mailha.node.files import sync_directory
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable
 from mailha.products.postfix import integrity, ownership
@@ -311,6 +312,9 @@ def _move_message(old: str, new: str) -> None:
                 os.fsync(descriptor)
                 # Set the mode last: Postfix takes the execute bit to mean "complete".
                 os.fchmod(descriptor, status.st_mode & 0o777)
+                # The mode and the name must be on this disk before the other loses its copy.
+                os.fsync(descriptor)
+            sync_directory(os.path.dirname(new))
         except OSError:
             os.unlink(new)
             return
