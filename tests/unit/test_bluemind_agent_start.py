@@ -7,8 +7,9 @@ from typing import Callable
 
 import pytest
 from bluemind_node import ADDRESS, Node
-from fake_machine import FakeUnit, Program
+from fake_machine import FakeUnit, Program, Ran
 
+from mailha.node.commands import ChildResult
 from mailha.services import guards, records
 
 Make = Callable[..., Node]
@@ -311,3 +312,33 @@ def test_core_outside_its_unit_fails(mailnode: Node) -> None:
     assert answer.code == 1 and "outside the cluster" in answer.reason
     mailnode.stops()
     mailnode.started()
+
+
+# Synchronous writes
+
+def test_messages_of_bluemind_5_are_synchronous_before_it_starts(make_bluemind: Make) -> None:
+    """BlueMind 5 does not sync a message, so a power cut would leave an empty file."""
+    node, flagged = make_bluemind("5.1"), []
+
+    def find(ran: Ran) -> ChildResult:
+        levels = int(ran.argv[ran.argv.index("-maxdepth") + 1])
+        deepest = "/".join([ran.argv[1], *["by_hash", "1", "2"][:levels]])
+        return ChildResult(0, f"--------------e------- {deepest}\n".encode())
+
+    def chattr(ran: Ran) -> ChildResult:
+        flagged.append((ran.stdin, node.alive()))
+        return ChildResult(0)
+
+    node.machine.children.answer(["find"], function=find)
+    node.machine.children.answer(["xargs", "-0", "chattr", "+S"], function=chattr)
+    node.started()
+    assert flagged == [(b"/var/spool/cyrus/data/./by_hash/1/2", []),
+                       (b"/var/spool/bm-hsm/data/./by_hash/1/2", [])]
+
+
+def test_start_warns_if_the_messages_cannot_be_made_synchronous(make_bluemind: Make) -> None:
+    node = make_bluemind("5.1")
+    node.machine.children.answer(["find"], stdout=b"--------------e------- /x/.\n")
+    node.machine.children.answer(["xargs"], code=123, stderr=b"chattr: Operation not supported\n")
+    answer = node.start()
+    assert answer.code == 0 and answer.log.count("a power loss can empty recent messages") == 2

@@ -10,6 +10,7 @@ import pytest
 from cyrus_instance import Node, prepare
 from cyrus_mailboxes import write
 from fake_machine import FakeUnit, Program
+from synced_disk import SyncedDisk
 
 from mailha.check import mailboxes as findings
 from mailha.products.cyrus import damaged_mailboxes, index
@@ -99,3 +100,11 @@ def test_check_names_damaged_mailboxes_and_the_repair_command():
     assert "'user/4' and 2 more" in bad.found
     assert bad.remedy == "mailha mailboxes --repair cyrus_imapd"
     assert repaired.level == "note" and "'user/anna'" in repaired.found
+
+
+def test_corrected_index_survives_the_next_power_cut(tmp_path, monkeypatch):
+    path = write(tmp_path / index.NAME, 4, 3)
+    disk = SyncedDisk(monkeypatch, tmp_path)
+    with LockedIndex(path) as locked:
+        locked.correct()
+    assert not index.is_damaged(path) and disk.is_durable(tmp_path / index.NAME)

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import threading
 
@@ -11,6 +12,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from mailha.fencing import failures, fence_ipmi, ipmi, values
+from mailha.fencing.deadline import Deadline
 from mailha.fencing.declaration import FenceSettings
 
 LOGIN = ipmi.IpmiLogin("192.0.2.7", 623, b"fence", b"s3cret")
@@ -105,3 +107,88 @@ def test_key_is_accepted_in_every_notation(monkeypatch, text, key):
     monkeypatch.setattr(ipmi, "IpmiSession", lambda login, deadline: login)
     settings = FenceSettings(fence_ipmi.AGENT, {"ip": "192.0.2.7", "hexadecimal_kg": text})
     assert settings.problems == [] and ipmi.connect(settings).key == key
+
+
+# Only the BMC's reply to this request is a reading
+
+
+class Wired(ipmi.IpmiSession):
+    """A session that hands its datagrams directly to a simulated BMC, and so never waits.
+
+    network: returns the datagram that arrives in place of a reply.
+    """
+
+    def __init__(self, bmc, password=b"secret"):
+        self.bmc, self.replies, self.network = bmc, [], lambda datagram: datagram
+        bmc.send = lambda datagram, sender: self.replies.append(self.network(datagram))
+        super().__init__(ipmi.IpmiLogin("bmc", 623, b"admin", password), Deadline(600))
+
+    def _connect(self):
+        self._socket = self.bmc.socket
+
+    def _send(self, packet):
+        self.bmc.receive(ipmi.RMCP + packet, None)
+
+    def _receive(self, seconds):
+        while self.replies:
+            yield self.replies.pop(0)
+
+
+@pytest.fixture(params=[17, 3])
+def bmc(request):
+    """A BMC with one cipher suite, whose node is off."""
+    pytest.importorskip("cryptography")
+    from contract.bmc_responder import Responder
+
+    bmc = Responder({"port": 0, "log": os.devnull, "suites": [request.param], "power": False})
+    with bmc.socket, bmc.log:
+        yield bmc
+
+
+def test_power_follows_the_commands(bmc):
+    session = Wired(bmc)
+    for on in (True, False):
+        session.set_power(on)
+        assert bmc.power is session.is_on() is session.poll_power() is on
+
+
+@pytest.mark.parametrize("position", [-1, -12, 10], ids=["end", "middle", "signed header"])
+def test_off_with_a_wrong_signature_is_no_reading(bmc, position):
+    def damage(datagram):
+        changed = bytearray(datagram)
+        changed[position] ^= 1
+        return bytes(changed)
+
+    session = Wired(bmc)
+    session.network = damage
+    assert session.poll_power() is None
+    with pytest.raises(failures.SessionLost):
+        session.is_on()
+
+
+def test_late_copy_of_an_earlier_off_is_no_reading(bmc):
+    session, copies = Wired(bmc), []
+    session.network = lambda datagram: copies.append(datagram) or datagram
+    assert not session.is_on()
+    bmc.power = True
+    session.replies.append(copies[0])
+    assert session.is_on()
+
+
+def test_reply_to_another_command_is_no_reading():
+    reply = bytes([0x81, (ipmi.CHASSIS + 1) << 2, 0, 0x20, 4, ipmi.GET_STATUS, 0, *STATUS, 0])
+    assert ipmi._parse_response(reply, ipmi.CHASSIS, ipmi.GET_STATUS, 1) == (0, STATUS)
+    assert ipmi._parse_response(reply, ipmi.CHASSIS, ipmi.CONTROL, 1) is None
+    assert ipmi._parse_response(reply, ipmi.APPLICATION, ipmi.GET_STATUS, 1) is None
+
+
+def test_bmc_must_prove_that_it_knows_the_password(bmc):
+    bmc._rakp3 = lambda body: pytest.fail("the login continued")
+    with pytest.raises(failures.LoginRefused, match="wrong password"):
+        Wired(bmc, b"another")
+
+
+def test_bmc_with_another_key_is_refused(bmc):
+    bmc.settings["kg"] = "0102"
+    with pytest.raises(failures.WrongKey):
+        Wired(bmc)

@@ -118,3 +118,12 @@ def test_stonith_disabled_after_start_changes_nothing(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
     assert node.monitor().code == node.monitor(10).code == node.probe().code == 0
     assert node.stop().code == 0
+
+
+def test_stonith_disabled_during_the_wait_for_the_database_is_refused(node: Node) -> None:
+    node.lose_database()
+    node.machine.clock.after(20.0, lambda: node.answer_cib("crm_stonith_off.xml"))
+    node.machine.clock.after(21.0, node.regain_database)
+    answer = node.start()
+    assert answer.code == 5 and "STONITH is off" in answer.reason
+    assert node.launched() == [] and not node.is_marked()

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The editor changes only what it is asked to, and root trusts no user's name or link."""
 
+import errno
 import json
 import os
 import shlex
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from synced_disk import SyncedDisk
 
 from mailha.common import errors
 from mailha.node import editing, editor
@@ -75,3 +77,17 @@ def test_no_name_or_link_leads_out_of_the_log_directory(directory, name, link):
         assert link or (bob / log).read_text() == ""
         assert sorted(os.listdir(bob)) == ["etc", "var"] and not os.listdir(bob / "etc")
         assert (bob / "etc").stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize("is_bind_mount", [False, True])
+def test_edited_file_survives_a_power_cut(tmp_path, monkeypatch, is_bind_mount):
+    def busy(*_, **__):
+        raise OSError(errno.EBUSY, "Device or resource busy")
+
+    path = tmp_path / "hosts"
+    path.write_text("a longer line\n")
+    disk = SyncedDisk(monkeypatch, tmp_path)
+    if is_bind_mount:
+        monkeypatch.setattr(os, "rename", busy)
+    editor.edit(str(tmp_path), "/hosts", lambda text: "new\n")
+    assert path.read_text() == "new\n" and disk.is_durable(path)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from synced_disk import SyncedDisk
 
 from mailha.common import errors
 from mailha.node.files import Files
@@ -139,3 +140,10 @@ def test_a_lock_is_seen_while_another_process_holds_it(tmp_path: Path) -> None:
         assert files.is_locked("/lock")
         other.communicate(b"\n")
     assert not files.is_locked("/lock")
+
+
+def test_written_file_survives_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = SyncedDisk(monkeypatch, tmp_path)
+    for data in (b"first", b"second"):
+        Files().write_atomic(str(tmp_path / "x"), data)
+        assert (tmp_path / "x").read_bytes() == data and disk.is_durable(tmp_path / "x")

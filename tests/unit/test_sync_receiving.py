@@ -394,3 +394,18 @@ def test_postmap_builds_only_tables_that_are_not_replicated(
     assert pair.send(selection=selection) == {}
     assert run_pending(pair.bob.machine, RESOURCE, selection, [], sysctl=False) == {}
     assert commands == ["postmap lmdb:/etc/postfix/virtual"]
+
+
+@pytest.mark.parametrize("generation, reason", [
+    (5, "both alice and carol use generation 5"), (4, "4 of carol is older than generation 5")])
+def test_second_sender_needs_a_newer_generation(pair: Pair, tmp_path: Path, generation: int,
+                                                reason: str) -> None:
+    carol = SyncNode(tmp_path / "carol")
+    carol.write("/etc/a", "carol")
+    pair.alice.write("/etc/a", "alice")
+    pair.send(generation=5)
+    with pytest.raises(Refused, match=reason):
+        replicate(carol, pair.bob, generation=generation)
+    assert pair.bob.read("/etc/a") == "alice"
+    replicate(carol, pair.bob, generation=6)
+    assert pair.bob.read("/etc/a") == "carol"
