@@ -192,3 +192,21 @@ def test_requested_mailboxes_are_repaired_first_then_the_newest(node):
         b"IOERROR: refreshing index failed: mailbox=<user.ben> error=<invalid format>\n"))
     assert repair(node).code == 0
     assert node.mailboxes.reconstructed == ["user.ben", "user.carl", "user.dora", "user.anna"]
+
+
+def test_no_repair_that_would_drop_a_message_without_a_file(node):
+    (node.mailboxes.place("user.anna") / "2.").unlink()
+    assert repair(node.started()).code != 0
+    assert node.mailboxes.is_damaged("user.anna") and node.mailboxes.reconstructed == []
+
+
+def test_name_with_a_wildcard_is_not_passed_to_reconstruct(node):
+    node.mailboxes.add("user.b*", damaged=True)
+    assert repair(node.started()).code != 0
+    assert node.mailboxes.reconstructed == ["user.anna"]
+
+
+def test_mailbox_that_was_repaired_meanwhile_is_left_alone(node, monkeypatch):
+    monkeypatch.setattr(index.LockedIndex, "is_damaged", lambda locked: False)
+    assert repair(node.started()).code == 0
+    assert node.mailboxes.reconstructed == [] and copies(node) == []

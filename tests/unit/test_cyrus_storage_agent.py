@@ -15,7 +15,7 @@ from cyrus_node import IMAPD_CONF, PARTITIONS, SPLIT_CONF, CyrusNode
 
 from mailha.common import errors
 from mailha.node.paths import DiskTimedOut
-from mailha.products.cyrus import config_reader
+from mailha.products.cyrus import config_reader, storage_check
 from mailha.products.cyrus.storage_agent import AGENT
 from mailha.services import data, disk_hang
 
@@ -524,6 +524,54 @@ def test_lock_and_proc_files_may_be_on_tmpfs_but_not_on_nfs(node: CyrusNode) -> 
     assert node.start().code == 0
     node.mount("/var/lib/cyrus/lock", "nfs4", "nas:/lock")
     assert "'/var/lib/cyrus/lock' is on nfs4" in node.start().reason
+
+
+@pytest.mark.parametrize("option", ["mboxname_lockpath", "proc_path", "duplicate_db_path"])
+def test_split_refuses_locks_and_caches_that_an_option_puts_on_nfs(split: CyrusNode,
+                                                                   option: str) -> None:
+    split.put("/etc/imapd.conf", f"{SPLIT_CONF}{option}: /var/lib/cyrus/other\n")
+    result = split.start(policy="split")
+    assert result.code == 5 and "'/var/lib/cyrus/other' is on nfs4" in result.reason
+
+
+@pytest.mark.parametrize("option", [
+    "configdirectory", "partition-default", "metapartition-default", "archivepartition-default",
+    "backuppartition-default", "mboxlist_db_path", "duplicate_db_path", "proc_path"])
+def test_strict_refuses_each_kind_of_path_on_nfs(node: CyrusNode, option: str) -> None:
+    others = [line for line in IMAPD_CONF.splitlines() if not line.startswith(option)]
+    node.put("/etc/imapd.conf", "\n".join([*others, "archive_enabled: 1", f"{option}: /nas/x\n"]))
+    node.mount("/nas", "nfs4", "nas:/")
+    result = node.start()
+    assert result.code == 5 and "'/nas/x' is on nfs4" in result.reason
+
+
+@pytest.mark.parametrize("step", ["check_path", "_existence"])
+def test_path_that_cannot_be_checked_is_not_accepted(
+        node: CyrusNode, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise errors.Failed("Input/output error")
+
+    serving(node)
+    monkeypatch.setattr(storage_check, step, fail)
+    if step == "check_path":        # only a start looks whether the paths exist
+        assert node.monitor().code == 1
+    node.stop()
+    assert node.start().code == 1 and not node.running
+
+
+def test_unreadable_mounts_of_a_running_cyrus_are_not_accepted(node: CyrusNode) -> None:
+    serving(node)
+    node.run_cyrus(namespace="mnt:[2]")
+    result = node.monitor()
+    assert result.code == 1 and "/proc/4711/mountinfo" in result.reason
+
+
+def test_nfs_below_the_mail_only_degrades_in_the_namespace_of_cyrus_too(node: CyrusNode) -> None:
+    serving(node)
+    node.run_cyrus(namespace="mnt:[2]")
+    node.mount("/var/spool/cyrus/mail/user", "nfs4", "nas:/user")
+    node.put("/proc/4711/mountinfo", node.table())
+    assert node.monitor().code == 190
 
 
 # The expected device

@@ -13,11 +13,13 @@ from typing import List
 import drbd_records
 import pytest
 from configurations import BOTH
+from fake_machine import Program
 from guard_node import GuardNode
 
 from mailha.cluster import guard as cluster_guard
 from mailha.cluster import stonith
 from mailha.cluster.guard import AGENT
+from mailha.common import errors
 
 STATE_FILE = "/run/mailha/fencing-guard/guard"
 
@@ -462,3 +464,31 @@ def test_monitor_removes_a_stale_drbd_constraint(
 def test_the_advertised_times_are_those_of_the_examples() -> None:
     assert [(action.name, action.timeout, action.interval) for action in AGENT.actions] == [
         ("start", 60, None), ("stop", 20, None), ("monitor", 20, 30), ("reload-agent", 20, None)]
+
+
+@pytest.mark.parametrize("action, code, survives", [("start", 5, True), ("stop", 0, False)])
+def test_only_a_stop_kills_the_user_of_an_unmounted_disk(guard: GuardNode, action: str, code: int,
+                                                         survives: bool) -> None:
+    """After a lazy unmount, the file system stays open and can still be written."""
+    files, processes = guard.machine.files, guard.machine.processes
+    guard.start()
+    files.links["/sys/dev/block/8:21"] = "../../devices/virtio1/block/vdb"
+    files.put("/sys/fs/ext4/vdb", b"")
+    user = processes.run(Program("/usr/bin/tar"), owner=lambda *_: files.remove("/sys/fs/ext4/vdb"))
+    processes.find_using = lambda device: processes.find("/usr/bin/tar")
+    assert (guard.call(action).code, user.here) == (code, survives)
+
+
+def test_refusal_that_cannot_be_recorded_cancels_the_earlier_result(
+        guard: GuardNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(*_: object) -> None:
+        raise errors.Failed("/run is full")
+
+    guard.start()
+    guard.stop()
+    guard.pacemaker.fencer = {}
+    with monkeypatch.context() as patch:
+        patch.setattr(guard.machine.files, "write_atomic", full)
+        assert guard.start().code == 5
+    guard.pacemaker.silent = {"cibadmin"}
+    assert "no result was recorded" in guard.start().reason

@@ -53,6 +53,12 @@ def test_refused_power_command_is_never_a_success(code, maybe_done):
     assert caught.value.maybe_done is maybe_done
 
 
+def test_power_command_to_a_busy_bmc_is_repeated():
+    with pytest.raises(failures.FencingFailed) as caught:
+        Script((0xc0, b"")).set_power(False)
+    assert caught.value.transient
+
+
 # The login
 
 

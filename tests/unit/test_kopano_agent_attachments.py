@@ -93,3 +93,12 @@ def test_validate_all_only_reports(unsynced: Node) -> None:
     assert not walks(unsynced)
     unsynced.machine.children.answer(["find"], stdout=SYNCED)
     assert "power loss" not in unsynced.call("validate-all", level=10).log
+
+
+def test_flag_is_set_before_the_server_runs_and_may_take_seconds(unsynced: Node) -> None:
+    running = []
+    unsynced.machine.children.answer(
+        ["xargs", "-0", "chattr", "+S"],
+        function=lambda ran: running.append(unsynced.alive()) or ChildResult(0))
+    unsynced.started()
+    assert running == [[]] and 10 < walks(unsynced)[0].timeout < 600

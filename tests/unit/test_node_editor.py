@@ -86,8 +86,21 @@ def test_edited_file_survives_a_power_cut(tmp_path, monkeypatch, is_bind_mount):
 
     path = tmp_path / "hosts"
     path.write_text("a longer line\n")
+    path.chmod(0o640)
     disk = SyncedDisk(monkeypatch, tmp_path)
     if is_bind_mount:
         monkeypatch.setattr(os, "rename", busy)
     editor.edit(str(tmp_path), "/hosts", lambda text: "new\n")
     assert path.read_text() == "new\n" and disk.is_durable(path)
+    assert path.stat().st_mode & 0o777 == 0o640
+
+
+def test_failed_edit_leaves_only_the_old_file(tmp_path, monkeypatch):
+    def full(descriptor):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    (tmp_path / "hosts").write_text("old\n")
+    monkeypatch.setattr(os, "fsync", full)
+    with pytest.raises(OSError, match="No space"):
+        editor.edit(str(tmp_path), "/hosts", lambda text: "new\n")
+    assert [path.read_text() for path in tmp_path.iterdir()] == ["old\n"]

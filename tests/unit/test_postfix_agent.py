@@ -55,6 +55,22 @@ def test_message_is_on_the_disk_before_it_is_marked_as_complete(message, monkeyp
     assert (synced[0].st_size, synced[0].st_mode & 0o777) == (len(MESSAGE), 0o600)
 
 
+def test_moved_message_keeps_its_owner_and_label(message, monkeypatch):
+    old, new = message
+    status, calls = old.stat(), []
+    monkeypatch.setattr(os, "fchown", lambda descriptor, *owner: calls.append(owner))
+    monkeypatch.setattr(queue.labels, "copy", lambda source, target: calls.append("label"))
+    queue._move_message(str(old), str(new))
+    assert calls == [(status.st_uid, status.st_gid), "label"]
+
+
+def test_link_in_the_queue_is_not_moved(message):
+    old, new = message
+    old.with_name("link").symlink_to(old)
+    queue._move_message(str(old.with_name("link")), str(new))
+    assert old.with_name("link").exists() and not new.exists()
+
+
 def test_message_that_is_being_written_stays(message):
     old, new = message
     old.chmod(0o600)

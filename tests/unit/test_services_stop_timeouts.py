@@ -166,3 +166,17 @@ def test_upgrade_on_a_slow_disk_is_not_treated_as_hanging(node: Node) -> None:
     node.machine.clock.after(450.0, partial(server.die, 0))
     answer = node.stop()
     assert answer.code == 0 and answer.seconds >= 450.0 and killed(node) == []
+
+
+@pytest.mark.parametrize("spooler_hangs, needed", [(False, 50.0), (True, 8.0)])
+def test_server_that_is_writing_is_not_killed_early(node: Node, spooler_hangs: bool,
+                                                    needed: float) -> None:
+    node.started()
+    node.main("spooler").program.ignores_term = spooler_hangs
+    node.main("server").program.term_takes = needed
+    assert node.stop().code == 0 and "kopano-server.service" not in killed(node)
+
+
+def test_cyrus_master_has_a_moment_after_its_last_child(cyrus: cyrus_instance.Node) -> None:
+    worker(cyrus, "master").program.term_takes = 3.0
+    assert cyrus.stop().code == 0 and killed(cyrus) == []

@@ -5,9 +5,11 @@ from __future__ import annotations
 
 from typing import Any, Dict, List, Optional
 
+import pytest
 from fake_machine import FakeMachine, Program
 from kopano_machine import NAMES, Log, group, machine, unit
 
+from mailha.common import errors
 from mailha.services.launch import Launcher
 from mailha.services.managers import manager_of
 from mailha.services.service import DIRECT, Group
@@ -111,3 +113,20 @@ def test_queued_stop_job_is_not_waited_for() -> None:
     assert node.clock.monotonic() - begin < 20.0
     signalled = [pid for pid, number in node.processes.signals if number == TERM]
     assert len(signalled) == len(set(signalled)) == len(NAMES)
+
+
+def test_stop_fails_in_time_if_a_process_survives_sigkill() -> None:
+    node = running(gateway={"ignores_term": True}, server={"term_takes": 1.0})
+    unit(node, "gateway").main.die = lambda *_: None
+    begin = node.clock.monotonic()
+    node.clock.after(41.0, lambda: pytest.fail("the stop has passed its deadline"))
+    with pytest.raises(errors.Failed, match="still running: gateway"):
+        stop(node, budget=40.0)
+    assert alive(node) == ["/usr/sbin/kopano-gateway"] and node.clock.monotonic() > begin + 10.0
+
+
+def test_short_timeout_leaves_time_for_sigkill() -> None:
+    node = running(spooler={"ignores_term": True}, server={"ignores_term": True})
+    stop(node, budget=30.0)
+    assert alive(node) == []
+    assert ("kill", "kopano-server.service") in [call[:2] for call in node.systemd.calls]

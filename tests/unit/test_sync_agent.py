@@ -6,6 +6,7 @@ from __future__ import annotations
 import errno
 import json
 import os
+import signal
 from pathlib import Path
 from typing import Any, Callable, Optional, Tuple
 
@@ -351,3 +352,11 @@ def test_generation_rises_even_on_a_full_disk(tmp_path: Path, monkeypatch: pytes
     (tmp_path / f"{generation.NAME}-sync").write_text("format 1\ngeneration -1\nnode x\nend\n")
     with pytest.raises(errors.Failed, match="is damaged; remove the file"):
         increment("alice")
+
+
+def test_stop_lets_the_sender_send_its_last_changes(node: Node) -> None:
+    node.unit.program = Program("/usr/sbin/mailha", term_takes=1.0)
+    node.do("start")
+    assert node.do("stop") is None
+    assert [number for _, number in node.machine.processes.signals] == [signal.SIGTERM]
+    assert not node.machine.files.exists(SyncPlaces("sync").settings), "its unit could start"

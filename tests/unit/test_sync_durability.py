@@ -11,6 +11,7 @@ import pytest
 from sync_node import RESOURCE, SyncNode, replicate
 from synced_disk import SyncedDisk
 
+from mailha.common import errors
 from mailha.sync import generation, kept, restoring, safe_paths, ssh_keys
 from mailha.sync.manifest import Manifest
 
@@ -99,3 +100,20 @@ def test_authorized_keys_survive_a_power_cut(bob, monkeypatch):
     with safe_paths.parent(str(bob.root), f"/etc/{ssh_keys.NAME}") as (directory, _):
         ssh_keys._write_keys(directory, ssh_keys.Home("/", os.getuid(), os.getgid()), "key\n")
     assert keys.read_text() == "key\n" and disk.is_durable(keys)
+
+
+@pytest.mark.parametrize("call", ["link", "rename"])
+def test_failed_restore_is_reported_and_changes_nothing(bob, monkeypatch, call):
+    bob.write("/etc/aliases", "new")
+    bob.write("/copy", "old")
+    monkeypatch.setattr(os, call, failing(errno.EIO))
+    with pytest.raises(errors.Failed):
+        restoring.restore(bob.machine, bob.places, str(bob.path("/copy")), "/etc/aliases")
+    assert bob.read("/etc/aliases") == "new"
+
+
+def test_generation_is_not_overwritten_on_a_failing_disk(bob, monkeypatch):
+    generation.increment_in_file(bob.machine, "/", RESOURCE, "bob", 1, 60)
+    monkeypatch.setattr(generation, "write_atomic", failing(errno.EIO))
+    with pytest.raises(errors.Failed, match="cannot increment the generation"):
+        generation.increment_in_file(bob.machine, "/", RESOURCE, "bob", 1, 60)

@@ -409,3 +409,34 @@ def test_second_sender_needs_a_newer_generation(pair: Pair, tmp_path: Path, gene
     assert pair.bob.read("/etc/a") == "alice"
     replicate(carol, pair.bob, generation=6)
     assert pair.bob.read("/etc/a") == "carol"
+
+
+def test_revision_rises_only_when_the_files_have_arrived(pair: Pair) -> None:
+    """The revision tells a starting node whether its peer has newer files."""
+    def revision() -> int:
+        return Manifest(pair.bob.machine, pair.bob.places).revision
+
+    pair.alice.write("/etc/a", "1")
+    pair.send(revision=5, files=False)
+    assert revision() == 0
+    pair.send(revision=5)
+    assert revision() == 6
+
+
+def test_failed_deletion_is_reported(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unlink(name: str, real: Any = os.unlink, **more: Any) -> None:
+        if name == "a":
+            raise PermissionError(1, "Operation not permitted")
+        real(name, **more)
+
+    pair.alice.write("/etc/a", "1")
+    pair.send()
+    pair.alice.path("/etc/a").unlink()
+    monkeypatch.setattr(os, "unlink", unlink)
+    assert list(pair.send()) == ["/etc/a"] and pair.bob.kept() == []
+
+
+def test_kept_copy_of_a_link_is_not_the_file_behind_it(pair: Pair) -> None:
+    pair.bob.path("/etc/link").symlink_to("passwd")
+    copy = KeptCopies(pair.bob.machine, pair.bob.places).keep("/etc/link", kept.REPLACED)
+    assert os.readlink(pair.bob.path(copy)) == "passwd"
