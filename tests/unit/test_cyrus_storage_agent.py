@@ -554,7 +554,8 @@ def test_path_that_cannot_be_checked_is_not_accepted(
     serving(node)
     monkeypatch.setattr(storage_check, step, fail)
     if step == "check_path":        # only a start looks whether the paths exist
-        assert node.monitor().code == 1
+        result = node.monitor()
+        assert result.code == 1 and "Input/output error" in result.reason
     node.stop()
     assert node.start().code == 1 and not node.running
 

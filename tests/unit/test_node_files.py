@@ -147,3 +147,12 @@ def test_written_file_survives_a_power_cut(tmp_path: Path, monkeypatch: pytest.M
     for data in (b"first", b"second"):
         Files().write_atomic(str(tmp_path / "x"), data)
         assert (tmp_path / "x").read_bytes() == data and disk.is_durable(tmp_path / "x")
+
+
+def test_write_keeps_the_label_and_replaces_a_leftover(tmp_path: Path,
+                                                       monkeypatch: pytest.MonkeyPatch) -> None:
+    labelled = []
+    monkeypatch.setattr("mailha.node.labels.copy", lambda source, target: labelled.append(source))
+    (tmp_path / f".x.{os.getpid()}.new").write_text("from before a power cut")
+    Files().write_atomic(str(tmp_path / "x"), b"data")
+    assert os.listdir(tmp_path) == ["x"] and labelled == [str(tmp_path / "x")]

@@ -82,3 +82,16 @@ def test_second_start_completes_a_group(node: Node) -> None:
 @pytest.mark.parametrize("instances, code", [("1", 0), ("2", 6)])
 def test_only_a_clone_of_one_instance_starts(node: Node, instances: str, code: int) -> None:
     assert node.start(CRM_meta_clone_max=instances).code == code
+
+
+def test_stop_uses_the_manager_of_the_start(node: Node) -> None:
+    node.started()
+    assert node.stop(manager="direct").code == 0
+    assert ("stop", "kopano-server.service") in node.machine.systemd.calls
+
+
+def test_second_start_without_systemd_launches_no_second_server(node: Node) -> None:
+    node.started(manager="direct")
+    node.machine.processes.table[node.processes("gateway")[0].pid].die(1)
+    node.started(manager="direct")
+    assert node.launched().count("server") == 1 and node.monitor(manager="direct").code == 0

@@ -180,3 +180,11 @@ def test_server_that_is_writing_is_not_killed_early(node: Node, spooler_hangs: b
 def test_cyrus_master_has_a_moment_after_its_last_child(cyrus: cyrus_instance.Node) -> None:
     worker(cyrus, "master").program.term_takes = 3.0
     assert cyrus.stop().code == 0 and killed(cyrus) == []
+
+
+def test_service_on_a_hung_disk_is_killed_before_the_stop_fails(
+        node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """SIGKILL ends some waits for a disk, and the node then need not be fenced."""
+    node.started().main("server").program.ignores_term = True
+    monkeypatch.setattr("mailha.services.disk_hang.DiskWatch.hung_services", lambda *_: {"server"})
+    node.stops()

@@ -130,3 +130,13 @@ def test_short_timeout_leaves_time_for_sigkill() -> None:
     stop(node, budget=30.0)
     assert alive(node) == []
     assert ("kill", "kopano-server.service") in [call[:2] for call in node.systemd.calls]
+
+
+def test_stop_fails_while_systemd_is_still_starting_a_unit() -> None:
+    """The unit has no process at this moment, but may get one at the next."""
+    node = machine()
+    server = unit(node, "server")
+    server.active, server.sub, server.queued = "activating", "start-pre", True
+    node.systemd.kill = lambda *_, **__: None
+    with pytest.raises(errors.Failed, match="still running: server"):
+        stop(node, budget=20.0)

@@ -421,6 +421,8 @@ def test_revision_rises_only_when_the_files_have_arrived(pair: Pair) -> None:
     assert revision() == 0
     pair.send(revision=5)
     assert revision() == 6
+    pair.send(revision=9, is_catch_up=True)
+    assert revision() == 6
 
 
 def test_failed_deletion_is_reported(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -433,7 +435,7 @@ def test_failed_deletion_is_reported(pair: Pair, monkeypatch: pytest.MonkeyPatch
     pair.send()
     pair.alice.path("/etc/a").unlink()
     monkeypatch.setattr(os, "unlink", unlink)
-    assert list(pair.send()) == ["/etc/a"] and pair.bob.kept() == []
+    assert pair.send(force=True)["/etc/a"].startswith("failed") and pair.bob.kept() == []
 
 
 def test_kept_copy_of_a_link_is_not_the_file_behind_it(pair: Pair) -> None:
