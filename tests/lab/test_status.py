@@ -135,7 +135,8 @@ def test_stuck_local_mail_is_found_without_test_mailbox(lab, relay):
     for node in lab.plan.nodes:
         sh(lab, node, f"sed -i /^test-/d {CONF}")
     sh(lab, "alice", "chmod 0 /var/vmail; postconf -e minimal_backoff_time=5s queue_run_delay=5s; "
-       "postfix reload; echo x | sendmail anna@firm.example bert@firm.example")
+       "postfix reload; for user in anna bert; do "
+       "echo x | sendmail -f $user@firm.example $user@firm.example; done")
     try:
         assert "mail is stuck: mail for " in alert(lab, relay)
         assert "451 4.2.0" in words(status(lab))

@@ -163,7 +163,7 @@ REFUSED = "connect to localhost[127.0.0.1]:2003: Connection refused"
 
 
 def waiting(recipient, age=100, reason=REFUSED, place="deferred"):
-    return QueuedMail("A1", place, 1000 - age, "x@example.net", recipient, reason)
+    return QueuedMail(f"id-{recipient}", place, 1000 - age, f"to-{recipient}", recipient, reason)
 
 
 @pytest.mark.parametrize("other, state", [

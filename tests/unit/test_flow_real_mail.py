@@ -23,7 +23,7 @@ DENIED = "554 5.7.1 Relay access denied (in reply to RCPT TO command)"
 def traffic(lines):
     machine = FakeMachine()
     text = "".join(f"{NOW}.0 alice postfix/{line}\n" for line in reversed(lines))
-    machine.children.answer(["journalctl"], stdout=text.encode())
+    machine.children.answer(["journalctl"], stdout=text.encode(errors="surrogateescape"))
     return LoggedTraffic(SITE, maillog.read(machine, SITE, 0), {"127.0.0.1"})
 
 
@@ -49,8 +49,13 @@ def refused(client="192.0.2.1", to="a@example.com", code="451 4.3.0", helo="mx")
     ]
 
 
-def bounces(reply=DENIED, domains=("a.example", "b.example", "c.example"), sender="a@example.com"):
-    lines = accepted(sender=sender)
+def bounces(
+    reply=DENIED,
+    domains=("a.example", "b.example", "c.example"),
+    sender="a@example.com",
+    login=", sasl_method=PLAIN",
+):
+    lines = accepted(sender=sender, login=login)
     for domain in domains:
         status = f"bounced (host relay[192.0.2.9] said: {reply})"
         lines += delivery("smtp", f"x@{domain}", "relay[192.0.2.9]:25", status)

@@ -13,7 +13,7 @@ import sys
 from typing import Callable, Iterable, NamedTuple, Sequence, TypeVar
 
 from mailha.common import errors, text_files
-from mailha.console.terminal import WIDTH, wrap
+from mailha.console.terminal import WIDTH, escape, wrap
 from mailha.node.machine import Machine
 from mailha.pair.node import NodeUnreachable
 from mailha.pair.paths import DIRECTORY
@@ -135,7 +135,7 @@ class Questions:
             word = words[number] if number < len(words) else ""
             problem = word and _validate(part.check, word)
             if problem:
-                print(f"  {word}: {problem}", flush=True)
+                print(escape(f"  {word}: {problem}"), flush=True)
             if problem or not word:
                 word = self.ask_once(part.text, defaults[number], part.check)
             answers.append(self.remember(part.name, word))
@@ -153,7 +153,7 @@ class Questions:
             problem = _validate(check, answer) if answer else "an answer is required"
             if not problem:
                 return answer
-            print(f"  {problem}", flush=True)
+            print(escape(f"  {problem}"), flush=True)
 
     def known(self, name: str) -> str:
         """Return the answer from an earlier run, "" if there is none."""
@@ -208,7 +208,7 @@ class Questions:
                 self.forget(*names_to_forget)
                 if self._file_answers is not None:
                     raise
-                print(f"  {error}", flush=True)
+                print(escape(f"  {error}"), flush=True)
 
     def agree(self, name: str, text: str, given: str = "yes") -> bool:
         """Ask a yes/no question, and return True for yes. The answer is not remembered.
@@ -377,7 +377,8 @@ def read(prompt: str, remedy: str) -> str:
 
     remedy: the remedy for the EndOfInput error that is raised at end of file.
     """
-    print("\n".join(wrap(f"? {prompt}", indent="  ", width=WIDTH - 1)), end=" ", flush=True)
+    lines = wrap(escape(f"? {prompt}"), indent="  ", width=WIDTH - 1)
+    print("\n".join(lines), end=" ", flush=True)
     line = sys.stdin.readline()
     if not line:
         raise EndOfInput(remedy)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import sys
 import textwrap
 import time
@@ -34,6 +35,11 @@ def wrap(text: str, *, first: str = "", indent: str = "", width: int = WIDTH) ->
                          break_long_words=False, break_on_hyphens=False)
 
 
+def escape(text: str) -> str:
+    """Escape all control characters but newline and tab. Users and strangers choose many names."""
+    return re.sub(r"[^\n\t]+", lambda match: errors.printable(match[0]), text)
+
+
 class Progress:
     """A progress line on stderr. It appears only on a terminal, and only for a slow command."""
 
@@ -45,7 +51,7 @@ class Progress:
         if sys.stderr is None or not sys.stderr.isatty() or seconds < PROGRESS_DELAY:
             return
         # \r and ESC[K overwrite the line. An empty string erases it.
-        sys.stderr.write(f"\r\x1b[K{text} ({seconds:.0f} s)" if text else "\r\x1b[K")
+        sys.stderr.write(f"\r\x1b[K{escape(text)} ({seconds:.0f} s)" if text else "\r\x1b[K")
         sys.stderr.flush()
 
 
@@ -90,6 +96,12 @@ class Terminal:
         if self.is_logged:
             journal.log(text)
 
+    def painted_line(self, text: str) -> None:
+        """Like line(), but keep the colours of paint(). The caller has escaped the rest."""
+        self._print([text], is_escaped=True)
+        if self.is_logged:
+            journal.log(text)
+
     def relay(self, text: str) -> None:
         """Like line(), but without the journal: for the output of a unit, or a wrong answer."""
         self._print([text])
@@ -129,16 +141,17 @@ class Terminal:
             journal.log(journal.without_input(text) if self.has_dialogue else text, "ERROR")
 
     def debug(self, text: str) -> None:
-        """Print text to stderr as it is."""
-        _write(self._stderr, f"{text}\n")
+        """Print text to stderr without wrapping it."""
+        _write(self._stderr, f"{escape(text)}\n")
 
     def _log_prose(self, text: str, level: str = "INFO") -> None:
         if self.is_logged and not self.has_dialogue:
             journal.log(text, level)
 
-    def _print(self, lines: Sequence[str]) -> None:
+    def _print(self, lines: Sequence[str], *, is_escaped: bool = False) -> None:
         """Print lines to stdout, and remember the first failure."""
-        failure = _write(self._stdout, "".join(f"{line}\n" for line in lines))
+        text = "".join(f"{line}\n" for line in lines)
+        failure = _write(self._stdout, text if is_escaped else escape(text))
         self.failure = self.failure or failure
 
 

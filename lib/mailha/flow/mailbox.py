@@ -4,9 +4,10 @@
 from __future__ import annotations
 
 import contextlib
-import email.policy
 import re
 import secrets
+from email.errors import HeaderParseError
+from email.header import decode_header
 from email.utils import formatdate
 from typing import Mapping, Sequence
 
@@ -35,6 +36,15 @@ SUBMITTED = f"{SUBJECT}-submitted"
 
 NEWEST = 100
 """How many messages at the end of a folder are checked for test messages."""
+
+MAX_HEADER = 1000
+"""How many bytes of a subject are read. The time to decode it grows faster than its length."""
+
+MAX_WAITING, MAX_WITH_HELD = 3, 10
+"""No test message is sent while so many are queued, so that they do not pile up in an outage.
+
+One is not enough: in the queue, a stranger's bounce to the test mailbox looks like a test message.
+"""
 
 TIMEOUT = 15.0
 """Timeout for each reply from the IMAP server, in seconds."""
@@ -107,11 +117,22 @@ def _test_subjects(client: ImapClient, count: int) -> dict[int, str]:
     """Return the subjects of the test messages in the selected folder, by message number."""
     subjects = {}
     for number, header in client.subject_headers(f"{max(1, count - NEWEST + 1)}:{count}").items():
-        # A spam filter may have tagged and encoded the subject.
-        subject = str(email.message_from_bytes(header, policy=email.policy.default)["Subject"])
+        subject = _decode(header)
         if SUBJECT in subject:
             subjects[number] = subject
     return subjects
+
+
+def _decode(header: bytes) -> str:
+    """Return the text of a header, which a spam filter may have tagged and encoded.
+
+    Only ASCII matters here, so the character set that the sender names is not used.
+    """
+    try:
+        parts = decode_header(header[:MAX_HEADER].decode("latin-1"))
+    except HeaderParseError:
+        return ""
+    return "".join(part if isinstance(part, str) else part.decode("latin-1") for part, _ in parts)
 
 
 class RoundTrip:
@@ -141,7 +162,7 @@ class RoundTrip:
         """
         has_late_message = delete_test_messages(self._client)
         earlier = self._queued_messages(queues)
-        if not self._retry_queued_message(earlier):
+        if not self._retry_queued_messages(earlier):
             try:
                 reply = session.send(test_message(self._recipient))
             except OSError as error:
@@ -174,26 +195,34 @@ class RoundTrip:
     def _queued_messages(
         self, queues: Mapping[str, list[QueuedMail]]
     ) -> list[tuple[PostfixInstance, QueuedMail]]:
-        """Return the queued test messages, by local part: an alias may have changed the domain."""
-        user = self._recipient.lower().partition("@")[0]
+        """Return the queued test messages, newest first.
+
+        An alias may have changed their domain to another local one.
+        """
+        address = self._recipient.lower()
+        user = address.partition("@")[0]
         waiting = []
         for instance in self._instances:
+            namesakes = []
             for mail in queues.get(instance.name, ()):
-                if mail.sender == postqueue.NULL_SENDER and mail.recipient.split("@")[0] == user:
+                if mail.sender != postqueue.NULL_SENDER:
+                    continue
+                if mail.recipient == address:
                     waiting.append((instance, mail))
-        return waiting
+                elif mail.recipient.partition("@")[0] == user:
+                    namesakes.append(mail)
+            for mail in postqueue.local(self._machine, instance, namesakes):
+                waiting.append((instance, mail))
+        return sorted(waiting, key=lambda entry: -entry[1].arrived)
 
-    def _retry_queued_message(self, waiting: Sequence[tuple[PostfixInstance, QueuedMail]]) -> bool:
-        """Retry an earlier test message. Return True if no new message should be sent.
-
-        A new one is not sent while one is queued, so that test messages do not pile up in an
-        outage. Held messages prevent a new one only if there are ten or more.
-        """
-        for instance, mail in waiting[:1]:
+    def _retry_queued_messages(self, waiting: Sequence[tuple[PostfixInstance, QueuedMail]]) -> bool:
+        """Retry the earlier test messages. Return True if no new message should be sent."""
+        for instance, mail in waiting[:MAX_WAITING]:
             if mail.queue == "deferred":
                 with contextlib.suppress(errors.Failed):
                     postqueue.retry(self._machine, instance, mail)
-        return any(mail.queue != "hold" for _, mail in waiting) or len(waiting) >= 10
+        not_held = [mail for _, mail in waiting if mail.queue != "hold"]
+        return len(not_held) >= MAX_WAITING or len(waiting) >= MAX_WITH_HELD
 
     def _explain_missing_message(self) -> Outcome:
         """Return why no test message has arrived."""

@@ -31,6 +31,9 @@ _BAD_RECIPIENT = re.compile(
     r"[ -]5\.(1\.([0-36]|10) (?!\S+ Sender)|2\.[1-3] |3\.4 )|user unknown|unknown user|no such|"
     r"mailbox (unavailable|not found)|unroute?able|does not exist", re.IGNORECASE)
 _BAD_CONTENT = re.compile(r"(spam|virus|content|attachment|size).*end of DATA", re.IGNORECASE)
+_TOO_LARGE = re.compile(r"[ -]5\.(3\.4|2\.3) |\bsize\b|too (large|big)", re.IGNORECASE)
+_BAD_SENDER = re.compile(r"sender (address|verify)", re.IGNORECASE)
+_UNKNOWN_SENDER = re.compile(r" said: 4\d\d[ -]4\.1\.[78] ")
 _UNREACHABLE = re.compile(
     r"connect to |Name service error|unable to look up host|SASL authentication failed|"
     r"refused to talk to me|lost connection with|conversation with \S+ timed out|"
@@ -65,18 +68,34 @@ def record(instance: PostfixInstance, traffic: LoggedTraffic, log: LogSummary, t
         if delivery.status == "sent":
             log.sent = max(log.sent, delivery.time)
             bounced.clear()
-        elif _refuses_site(delivery):
+        elif _is_own_mail(delivery, own_domains) and _refuses_site(delivery):
             bounced[_parent_domain(delivery.domain)] = delivery.time
             log.reply = delivery.reply[:300]
     newest = sorted(bounced, key=lambda domain: -bounced[domain])[:MIN_DOMAINS]
     log.bounced = {domain: bounced[domain] for domain in newest}
 
 
+def _is_own_mail(delivery: LoggedDelivery, own_domains: set[str]) -> bool:
+    """Return False for a bounce or a forwarded message. Servers refuse those of a healthy site."""
+    if not delivery.sender or delivery.is_to_alias:
+        return False
+    # A client in mynetworks needs no login.
+    has_own_sender = delivery.sender.lower().rpartition("@")[2] in own_domains
+    return has_own_sender or not delivery.is_from_outside
+
+
 def _refuses_site(delivery: LoggedDelivery) -> bool:
     """Return True if a server has rejected a message, but not for its recipient or content."""
-    return delivery.status == "bounced" and bool(delivery.sender) \
-        and delivery.reply.startswith("host ") \
-        and not (_BAD_RECIPIENT.search(delivery.reply) or _BAD_CONTENT.search(delivery.reply))
+    if delivery.status != "bounced" or not delivery.reply.startswith("host "):
+        return False
+    # The name of the server, an address or a URL may contain any word.
+    said = delivery.reply.split()[2:]
+    reply = " ".join("<>" if "@" in word or "://" in word else word for word in said)
+    if reply.endswith("(in reply to MAIL FROM command)"):
+        return not _TOO_LARGE.search(reply)
+    if _BAD_SENDER.search(reply):
+        return True
+    return not (_BAD_RECIPIENT.search(reply) or _BAD_CONTENT.search(reply))
 
 
 def test(instance: PostfixInstance, remote: Sequence[QueuedMail], log: LogSummary,
@@ -90,6 +109,9 @@ def test(instance: PostfixInstance, remote: Sequence[QueuedMail], log: LogSummar
                        f"domain, or run '{instance.advice('postfix', 'reload')}'")
     failing = [mail for mail in remote if mail.sender != NULL_SENDER
                and now - mail.arrived >= STALL_LIMIT and _UNREACHABLE.search(mail.reason)]
+    # Forwarded spam often has a sender whose domain does not exist.
+    if len({mail.sender for mail in failing}) == 1:
+        failing = [mail for mail in failing if not _UNKNOWN_SENDER.search(mail.reason)]
     failing.sort(key=lambda mail: -mail.arrived)
     # What left before this node became active is in the log of the other node.
     stall = _relay_stall(instance, failing) \

@@ -55,6 +55,8 @@ LOCK = f"{result.FILE}.lock"
 _OWN_IDENTITY = "<>"
 """The name under which a refusal of the probe's host name or null sender is recorded."""
 
+_BUG_REMEDY = f"check {watch_settings.FILE}; if it is correct, report a bug in mailha"
+
 _DATABASE_PORTS = {"ldap": "389", "mysql": "3306", "pgsql": "5432"}
 
 
@@ -96,8 +98,7 @@ def _unfinished_outcome(service: MailService, error: ChildFailed) -> Outcome:
     if isinstance(error, ChildTimedOut):
         return Outcome(SMTP, endpoint, CRITICAL, f"the probe timed out after {PROBE_TIMEOUT:g} s",
                        "look for a hung disk or server with 'ps -eo pid,stat,wchan,args'")
-    return Outcome(SMTP, endpoint, WARNING, f"the probe failed: {error.reason}",
-                   f"check {watch_settings.FILE}; if it is correct, report a bug in mailha")
+    return Outcome(SMTP, endpoint, WARNING, f"the probe failed: {error.reason}", _BUG_REMEDY)
 
 
 class _Probe:
@@ -134,20 +135,38 @@ class _Probe:
                                  f"read ({error.reason})", "'postfix check' shows the error"))
         self._ports = ports.find(machine, self._service.addresses, instances,
                                  has_containers=engine.is_mail_server(self._site))
-        self._start_outside_tests()
-        self._start_address_tests()
+        with self._isolated(OUTSIDE):
+            self._start_outside_tests()
+        with self._isolated(ADDRESS):
+            self._start_address_tests()
         if self._by_hand or certificates.is_due(self._result):
             self._optional[self._executor.submit(self._read_certificates)] = None
         with ThreadPoolExecutor(8) as executor:
             futures: list[Future[Outcome]] = []
             for instance in instances:
-                futures += map(executor.submit, dependencies.tests(machine, instance))
+                with self._isolated(FILTER):
+                    futures += map(executor.submit, dependencies.tests(machine, instance))
             instances = [*self._instances_in_containers(), *instances]
-            futures.append(executor.submit(self._test_queue, instances))
-            tests += self._test_as_client(instances, futures[-1])
-        tests += [future.result() for future in futures]
+            queue_test = executor.submit(self._test_queue, instances)
+            with self._isolated(SMTP):
+                tests += self._test_as_client(instances, queue_test)
+        for future in [*futures, queue_test]:
+            with self._isolated(QUEUE if future is queue_test else FILTER):
+                tests.append(future.result())
         tests += list(self._unfinished_tests(deadline))
         return self._to_json()
+
+    @contextlib.contextmanager
+    def _isolated(self, kind: str) -> Iterator[None]:
+        """Turn an exception into a warning, so that the other tests still count."""
+        try:
+            yield
+        except Exception as error:
+            # The text of an unexpected exception may contain a password.
+            is_expected = isinstance(error, (errors.MailhaError, OSError))
+            reason = str(error) if is_expected else type(error).__name__
+            self._result.tests.append(Outcome(
+                kind, "probe", WARNING, f"the probe's {kind} test failed: {reason}", _BUG_REMEDY))
 
     def _to_json(self) -> bytes:
         """Return a copy of the result, because an unfinished test may still change the original."""
@@ -179,7 +198,8 @@ class _Probe:
         wait(self._optional, max(0.0, deadline - self._machine.clock.monotonic()))
         for future, unfinished in self._optional.items():
             if future.done():
-                future.result()     # raises the test's exception
+                with self._isolated(unfinished.kind if unfinished else ADDRESS):
+                    future.result()     # raises the test's exception
             elif unfinished:
                 yield unfinished
 
@@ -285,7 +305,9 @@ class _Probe:
             return [Outcome(kind, "", UNKNOWN, "the cluster has no floating address")
                     for kind in (SMTP, LOGIN, MESSAGE)]
         with contextlib.ExitStack() as stack:
-            login, client = self._log_in()
+            login, client = Outcome(LOGIN, "", UNKNOWN, "the login was not tested"), None
+            with self._isolated(LOGIN):
+                login, client = self._log_in()
             self._start_submission_test(may_log_in=client is not None)
             if client:
                 stack.callback(client.close)
@@ -305,6 +327,7 @@ class _Probe:
                                   f"test mailbox {recipient}", self._account_remedy("test-mailbox"))
                 if session.policy_reply:
                     message.text += f" ({session.policy_reply})"
+            stack.enter_context(self._isolated(MESSAGE))
             try:
                 if client and session.takes_message and session.recipient == recipient:
                     trip = mailbox.RoundTrip(self._machine, instances, client, recipient)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Detect mail for local users that is stuck in the queue.
 
-Outgoing mail, held mail, full mailboxes and delays that affect only one mailbox are not reported.
+Outgoing mail, held mail, full mailboxes and delays of only one mailbox or message are not reported.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Sequence
 
-from mailha.flow.result import CRITICAL, OK, QUEUE, Outcome, duration
+from mailha.flow.result import CRITICAL, OK, QUEUE, WARNING, Outcome, duration
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
 from mailha.products.postfix.instances import PostfixInstance
@@ -35,7 +35,7 @@ def split(machine: Machine, instance: PostfixInstance, waiting: Sequence[QueuedM
 
 
 def evaluate(instance: PostfixInstance, waiting: Sequence[QueuedMail], now: float) -> Outcome:
-    """Report local mail as stuck if its retry is overdue for at least two mailboxes."""
+    """Report local mail as stuck if its retry is overdue for two messages and two mailboxes."""
     # A message that was deferred in a switchover is delivered by the next queue run, so it counts
     # as stuck only when that run is overdue.
     retry = postqueue.retry_interval(instance)
@@ -44,12 +44,16 @@ def evaluate(instance: PostfixInstance, waiting: Sequence[QueuedMail], now: floa
                                              else max(retry, FIRST_ATTEMPT_LIMIT))),
                    key=lambda mail: mail.arrived)
     mailboxes = {re.sub(r"[+].*@", "@", mail.recipient) for mail in stuck}
-    if len(mailboxes) < 2:
+    messages = {mail.identifier for mail in stuck}
+    if len(mailboxes) < 2 or len(messages) < 2:
         return Outcome(QUEUE, "", OK, "no local mail is stuck in the queue")
     reason = next((mail.reason for mail in reversed(stuck) if mail.reason),
                   "no delivery was attempted")
-    return Outcome(QUEUE, "", CRITICAL,
-                   f"mail for {len(mailboxes)} mailboxes has been waiting for up to "
+    # A filter may fail on each message of one sender, and pass all other mail.
+    senders = {mail.sender for mail in stuck}
+    state, subject = (CRITICAL, "mail") if len(senders) > 1 else (WARNING, "one sender's mail")
+    return Outcome(QUEUE, "", state,
+                   f"{subject} for {len(mailboxes)} mailboxes has been waiting for up to "
                    f"{duration(now - stuck[0].arrived)} ({reason})",
                    remedy(instance))
 

@@ -71,15 +71,22 @@ def sample(machine: Machine, instance: PostfixInstance) -> tuple[list[QueuedMail
 
 
 def _parse(lines: Sequence[bytes]) -> list[QueuedMail]:
-    try:
-        return [QueuedMail(message["queue_id"], message["queue_name"], message["arrival_time"],
-                           message["sender"], recipient["address"].lower(),
-                           recipient.get("delay_reason", ""))
-                for line in lines
-                for message in [json.loads(os.fsdecode(line), strict=False)]
-                for recipient in message["recipients"]]
-    except (ValueError, KeyError, TypeError):
-        raise errors.Failed("cannot parse the output of 'postqueue -j'") from None
+    """Skip a line that cannot be parsed, so that one message does not hide all others."""
+    waiting = []
+    has_invalid_line = False
+    for line in lines:
+        try:
+            message = json.loads(os.fsdecode(line), strict=False)
+            for recipient in message["recipients"]:
+                waiting.append(QueuedMail(
+                    message["queue_id"], message["queue_name"], message["arrival_time"],
+                    message["sender"], recipient["address"].lower(),
+                    recipient.get("delay_reason", "")))
+        except (ValueError, KeyError, TypeError):
+            has_invalid_line = True
+    if has_invalid_line and not waiting:
+        raise errors.Failed("cannot parse the output of 'postqueue -j'")
+    return waiting
 
 
 def local(machine: Machine, instance: PostfixInstance,

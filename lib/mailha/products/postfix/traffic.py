@@ -45,6 +45,7 @@ class LoggedDelivery(NamedTuple):
     sender: "" for the null sender, or if the sender is unknown.
     relay: a transport, or a server as "name[address]:port".
     is_from_outside: another machine has sent the message, without a login.
+    is_to_alias: the sender has written to another address than this recipient.
     """
 
     time: float
@@ -55,6 +56,7 @@ class LoggedDelivery(NamedTuple):
     status: str
     reply: str
     is_from_outside: bool
+    is_to_alias: bool
 
 
 class LoggedTraffic:
@@ -116,9 +118,16 @@ class LoggedTraffic:
         if relay.rpartition(":")[2] in self._filters:
             return
         sender, domain = self._senders.get(queue_id, ""), recipient.rpartition("@")[2].lower()
-        is_from_outside = queue_id in self._from_outside
         self.deliveries.append(
             LoggedDelivery(
-                line.time, line.program, sender, domain, relay, status, reply, is_from_outside
+                line.time,
+                line.program,
+                sender,
+                domain,
+                relay,
+                status,
+                reply,
+                is_from_outside=queue_id in self._from_outside,
+                is_to_alias=bool(original),
             )
         )
