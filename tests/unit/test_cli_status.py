@@ -22,7 +22,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.flow import probe
 from mailha.flow.result import FILE, MESSAGE, SMTP, Outcome, PresentedCertificate, ProbeResult
-from mailha.node import documents
+from mailha.node import documents, space
 from mailha.node.commands import ChildResult
 from mailha.site import watch_settings
 from mailha.site.service import MailService
@@ -482,3 +482,15 @@ def test_summary_does_not_capitalise_the_name_of_a_unit():
         Finding(catalog.UNGUARDED, "warning", "dovecot.service can be started", "", "")])
     parts.conclude(report)
     assert report.summary == "dovecot.service can be started."
+
+
+def test_full_system_disk_is_named_at_once_in_the_disk_line(pair, monkeypatch):
+    measure = space.measure
+    monkeypatch.setattr(space, "measure", lambda *arguments: [
+        *measure(*arguments), space.Space("/var/log", 1 << 30, 0, 100, 50, 100)])
+    for minutes in (0, 12):
+        pair.minutes(minutes)
+        report = json.loads(pair.status("--json").out)
+        assert report["disk"]["state"] == "warning"
+        assert "on alice, /var/log is 100 % full" in report["disk"]["text"]
+        assert [finding["check"] for finding in report["findings"]].count("own-disk-space") == 1

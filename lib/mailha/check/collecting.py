@@ -36,6 +36,7 @@ from mailha.services.release import read as read_last_run
 from mailha.site import address_files, boot_addresses, reach, service
 from mailha.site.model import backing_disks
 from mailha.site.watch_settings import LINK
+from mailha.sync.account_files import read_lines
 from mailha.sync.cluster import addresses as floating_addresses
 
 TIMEOUT = 5.0
@@ -332,13 +333,13 @@ def _add_users(machine: Machine, products: Iterable[Product], facts: Facts) -> N
     with_fixed_id = {user for product in products if not product.any_uid
                      for user in product.users}
     memberships: dict[str, list[str]] = {}
-    for line in machine.files.read("/etc/passwd").decode("utf-8", "replace").splitlines():
+    for line in read_lines(machine, "passwd"):
         fields = line.split(":")
         if fields[0] in owners and len(fields) > 3:
             memberships[fields[0]] = []
             if fields[0] in with_fixed_id:
                 facts.users[fields[0]] = f"{fields[2]}:{fields[3]}"
-    for line in machine.files.edited_text("/etc/group").splitlines():
+    for line in read_lines(machine, "group"):
         fields = line.split(":")
         for user in owners.intersection(fields[-1].split(",") if len(fields) == 4 else ()):
             memberships.setdefault(user, []).append(fields[0])

@@ -15,6 +15,7 @@ from mailha.node.machine import Machine
 from mailha.products.cyrus import saslauthd
 from mailha.products.cyrus import users as cyrus
 from mailha.products.product import Accounts
+from mailha.sync.account_files import read_lines
 
 SASLDB_TIMEOUT = 2.0
 """Timeout for listing the entries in sasldb2, in seconds."""
@@ -58,7 +59,7 @@ def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
     facts = Logins(source.saslauthd, sasldb=source.sasldb, realm=source.realm)
     if source.system:
         facts.users = _system_users(machine)
-        rows = [line.split(":") for line in machine.files.edited_text("/etc/passwd").splitlines()]
+        rows = [line.split(":") for line in read_lines(machine, "passwd")]
         facts.numbers = {row[0]: row[2] for row in rows if len(row) > 3 and row[0] in facts.users}
     if source.saslauthd:
         facts.silent = not saslauthd.listens(machine, source.saslauthd)
@@ -157,6 +158,5 @@ def _system_users(machine: Machine) -> dict[str, list[str]]:
     password. The exception is 'cyrus', which logs in to create mailboxes and so is included.
     """
     return {fields[0]: [hashlib.sha256(fields[1].encode()).hexdigest()[:16], fields[2]]
-            for fields in (line.split(":") for line in
-                           machine.files.edited_text("/etc/shadow").splitlines())
+            for fields in (line.split(":") for line in read_lines(machine, "shadow"))
             if fields[0] != "root" and len(fields) > 2 and fields[1][:1] not in ("", "!", "*")}

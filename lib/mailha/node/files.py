@@ -326,3 +326,12 @@ def failure(verb: str, path: str, error: OSError) -> errors.Failed:
     """Return the error "cannot VERB PATH: cause", with a remedy for the errno."""
     return errors.Failed(f"cannot {verb} {path}: {error.strerror}",
                          remedy=_REMEDIES.get(error.errno or 0, ""))
+
+
+def read_beginning(path: str) -> str:
+    """Return the start of a user's file, or "". It follows no link, and waits for no FIFO."""
+    try:
+        with open(os.open(path, os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+            return os.read(file.fileno(), 1 << 16).decode("latin-1")
+    except OSError:
+        return ""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from typing import Mapping, Sequence
 
-from mailha.common import errors
+from mailha.common import errors, text_files
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
@@ -47,7 +47,7 @@ def listed(machine: Machine) -> set[int]:
 def _read(machine: Machine) -> tuple[set[str], list[str]]:
     """Return the ports in FILE, and the rules that admit their clients."""
     try:
-        lines = os.fsdecode(machine.files.read(FILE)).splitlines()
+        lines = text_files.decode(machine.files.read(FILE)).splitlines()
     except FileNotFoundError:
         return set(), []
     except OSError as error:

@@ -11,6 +11,7 @@ import os
 import re
 from typing import Iterator, Sequence
 
+from mailha.node.files import read_beginning
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.products.dovecot import doveadm
@@ -106,7 +107,7 @@ def _headers(machine: Machine, mailbox: str, subject: str, since: float = 0.0) -
         return doveadm.fetch_headers(machine, mailbox, subject)
     paths = [f"{mailbox}/{name}" for name in message_files(mailbox, os.listdir(mailbox))]
     return [
-        re.split(r"\r?\n\r?\n", _read_beginning(path))[0]
+        re.split(r"\r?\n\r?\n", read_beginning(path))[0]
         for path in paths
         if os.lstat(path).st_ctime >= since and _contains(path, subject)
     ]
@@ -126,12 +127,4 @@ def queue_id(path: str) -> str:
 
 
 def _contains(path: str, text: str) -> bool:
-    return text in _read_beginning(path)
-
-
-def _read_beginning(path: str) -> str:
-    try:
-        with open(os.open(path, os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
-            return os.read(file.fileno(), 1 << 16).decode("latin-1")
-    except OSError:
-        return ""
+    return text in read_beginning(path)

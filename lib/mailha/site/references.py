@@ -19,8 +19,10 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_volume, read_text
+from mailha.sync import account_files
 
 MAX_FILES = 20000
+"""How many further files one call of follow() reads. It always reads those that it is given."""
 MAX_ENTRIES = 200
 """A directory with more entries holds data, and is not searched for programs."""
 MAX_LINKS = 20
@@ -78,8 +80,9 @@ class References:
         # A network mount is never accessed, because its server may be down.
         foreign = {mount.mount_point for mount in mounts.mounts(machine) if not is_volume(mount)}
         self._closed = {"/proc", "/sys", "/dev", "/run", "/tmp", *foreign} - {"/usr", "/usr/local"}
+        passwd = account_files.read_text(machine, "/etc/passwd") or ""
         self._accounts = {name: (int(uid), home) for name, uid, home in re.findall(
-            r"(?m)^([^:\n]+):[^:\n]*:(\d+):\d+:[^:\n]*:([^:\n]*)", self._read("/etc/passwd"))}
+            r"(?m)^([^:\n]+):[^:\n]*:(\d+):\d+:[^:\n]*:([^:\n]*)", passwd)}
         self._listings: dict[str, frozenset[str]] = {}
         self._seen: set[tuple[str, str]] = set()
         self.paths: dict[str, str] = {}
@@ -95,7 +98,8 @@ class References:
         for file in files:
             for path in self._resolve(file, "", file):
                 queue.append((path, caller))
-        while queue and len(self._seen) < MAX_FILES:
+        limit = len(self._seen) + len(queue) + MAX_FILES
+        while queue and len(self._seen) < limit:
             file, outer = queue.popleft()
             if (file, outer.user) in self._seen:
                 continue

@@ -12,7 +12,7 @@ import os
 from typing import NamedTuple
 
 from mailha.alerts import records
-from mailha.check import disks, flow, safety, services, watch_settings, watchdog
+from mailha.check import disks, flow, safety, services, space, watch_settings, watchdog
 from mailha.check.cluster import Situation
 from mailha.common import errors
 from mailha.findings import catalog
@@ -150,8 +150,9 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     if not compared or len(compared.nodes) < len(situation.status.nodes):
         history.share(machine)      # the other node may have died since the timer's last run
     watch_facts = watch_settings.collect(machine)
+    read_now = (catalog.WATCH_SETTINGS, catalog.OWN_DISK_SPACE)
     recorded = [finding for finding in (compared.findings if compared else ())
-                if (finding.kind, finding.node) != (catalog.WATCH_SETTINGS, situation.here)]
+                if finding.node != situation.here or finding.kind not in read_now]
     current = safety.cluster_findings(situation)
     if any(finding.kind is catalog.MIRROR_BEHIND for finding in recorded):
         # Only the comparison knows whether the standby's disk is dead.
@@ -162,6 +163,7 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     findings = [finding for finding in dict.fromkeys([
         *services.find_restart_after_failure(situation, service, now, GRACE_PERIOD),
         *current, *watch_settings.find_problems({situation.here: watch_facts}), *recorded,
+        *space.local_disk_findings({situation.here: facts.own_space}),
         *backups.findings(last_backup),
         *served.findings(schedule.read(situation.cib), history.last_skipped_run(machine), now)])
         if finding.check not in settings.ignored]

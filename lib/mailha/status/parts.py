@@ -146,6 +146,10 @@ def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
     worst = _worst_finding(findings, catalog.DISK_SPACE, catalog.DISK_ERRORS, catalog.DISK_MOUNTED)
     text = worst.found if worst and worst.kind is not catalog.DISK_SPACE \
         else "; ".join(map(space.describe, spaces))
+    # The screen has room for only a few findings, and a full system disk causes many.
+    if own := _worst_finding(findings, catalog.OWN_DISK_SPACE):
+        text += f"; {own.found}"
+        worst = worst or own
     return DiskPart(_STATE_BY_LEVEL[worst.level] if worst else OK, text, list(spaces))
 
 

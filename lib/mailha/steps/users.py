@@ -25,6 +25,9 @@ FIRST_SPARE_SYSTEM_ID, FIRST_SPARE_REGULAR_ID = 500, 50000
 """Where the search for a free id starts: far from the ids that the source node will assign next."""
 TIMEOUT = 3600.0
 
+MAX_NEW_USERS = 5000
+"""The limit for a new pair. useradd rewrites the account files for each user."""
+
 
 class PasswdEntry(NamedTuple):
     """A line of /etc/passwd."""
@@ -137,7 +140,7 @@ def compare(source: AccountFiles, standby: AccountFiles, *, may_renumber: bool =
             changes.commands.append(_useradd(name, user, group_names.get(user.gid, "65534")))
     system_users = {name for name, user in users.items() if user.is_system}
     for group, members in source.members.items():
-        present = standby.members.get(group, ())
+        present = set(standby.members.get(group, ()))
         for name in members:
             if group in groups and name in system_users and name not in present:
                 changes.commands.append(["usermod", "--append", "--groups", group, name])
@@ -167,6 +170,17 @@ def plan(source: Node, standby: Node, *, may_renumber: bool = True, backup: str 
                 "in directly as root if you need a shell there",
             )
     return changes
+
+
+def require_within_limit(source: Node, standby: Node) -> None:
+    """Raise errors.Failed if the standby lacks more than MAX_NEW_USERS users."""
+    count = len(compare(read(source), read(standby)).create)
+    if count > MAX_NEW_USERS:
+        raise errors.Failed(
+            f"{standby.name} lacks {count} users of /etc/passwd on {source.name}, and setup "
+            f"creates at most {MAX_NEW_USERS}",
+            remedy=f"create the mail users on {standby.name} first, with the same uids and groups",
+        )
 
 
 class CreateUsers(Step):

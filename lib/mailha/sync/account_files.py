@@ -65,6 +65,12 @@ def read_rows(machine: Machine, tables: Iterable[str]) -> Rows:
     return {name: AccountFile(machine, name).rows for name in tables}
 
 
+def read_lines(machine: Machine, table: str) -> list[str]:
+    """Return the lines of an account file; none if it is missing. Raises errors.Failed."""
+    text = read_text(machine, f"/etc/{table}") or ""
+    return os.fsencode(text).decode("utf-8", "replace").splitlines()
+
+
 def read_sudoers(machine: Machine) -> set[str]:
     """Return the users and %groups that are listed in sudoers."""
     sudoers: set[str] = set()

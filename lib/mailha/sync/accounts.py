@@ -362,6 +362,7 @@ class _Merger:
         return ""
 
     def _update_members(self) -> None:
+        changes: dict[str, dict[str, bool]] = {}
         for key in sorted(self._incoming["members"].keys() ^ self._base["members"].keys()):
             group, _, user = key.partition(":")
             add = key in self._incoming["members"]
@@ -369,10 +370,14 @@ class _Merger:
                         or group in self.pending["group"] or user in self.pending["passwd"]):
                 self.pending["members"][key] = ""
             elif add or user not in self._administrators:
-                for row in (self._rows["group"].get(group), self._rows["gshadow"].get(group)):
-                    if row is not None and add != (user in members_of(row)):
-                        others = [name for name in members_of(row) if name != user]
-                        row[3] = ",".join([*others, user] if add else others)
+                changes.setdefault(group, {})[user] = add
+        # Each row is rewritten only once, because a group may have thousands of members.
+        for group, is_member in changes.items():
+            added = [user for user in is_member if is_member[user]]
+            for row in (self._rows["group"].get(group), self._rows["gshadow"].get(group)):
+                if row is not None:
+                    kept = [user for user in members_of(row) if is_member.get(user, True)]
+                    row[3] = ",".join(dict.fromkeys([*kept, *added]))
 
     def _update_passwords(self) -> None:
         for name in {*self._incoming["passwords"], *self._base["passwords"]}:

@@ -83,6 +83,11 @@ def total_size(machine, command):
     return "1\ttotal\n"
 
 
+@program("df", "--output=iused,source")
+def used_inodes(machine, command):
+    return "IUsed Filesystem\n61234 /dev/vda1\n"
+
+
 @program("df", "--output=used")
 def used_space(machine, command):
     return "Used\n1\n"

@@ -422,6 +422,12 @@ def _path(option: Option, value: str) -> str:
     return "/" + "/".join(part for part in parts if part not in ("", "."))
 
 
+def split_domain(name: str) -> tuple[str, str]:
+    """Split an internal name into its domain, or "", and the rest, which may contain "!" too."""
+    domain, _, local = name.partition("!")
+    return (domain, local) if local else ("", name)
+
+
 def means_on(value: str) -> bool:
     """Return True if Cyrus reads the value as "on" (config_parse_switch)."""
     return value.startswith(("1", "y", "t", "on"))

@@ -14,7 +14,7 @@ from mailha.node.commands import ENVIRONMENT, ChildFailed
 from mailha.node.machine import Machine
 from mailha.products.cyrus import config_reader, master, profile
 from mailha.products.cyrus.group import NAME
-from mailha.products.cyrus.imapd import ARCHIVE, DATA, METADATA, Imapd, means_on
+from mailha.products.cyrus.imapd import ARCHIVE, DATA, METADATA, Imapd, means_on, split_domain
 from mailha.services import records
 from mailha.services.service import Service
 
@@ -124,10 +124,10 @@ class MailboxList:
 
         "example.com!user.ben^b" becomes "user/ben.b@example.com".
         """
-        domain, at, local = name.rpartition("!")
+        domain, local = split_domain(name)
         if self._uses_slash():
             local = local.translate({ord("."): "/", ord("^"): "."})
-        return f"{local}@{domain}" if at else local
+        return f"{local}@{domain}" if domain else local
 
     def _uses_slash(self) -> bool:
         """Return True if "/" is the hierarchy separator. The default depends on the release."""

@@ -27,7 +27,7 @@ from mailha.node.files import pack, unpack, write_atomic
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.cyrus import files, index
-from mailha.products.cyrus.imapd import DATA, METADATA, Imapd
+from mailha.products.cyrus.imapd import DATA, METADATA, Imapd, split_domain
 
 FIRST_RELEASE_WITH_IDS = (3, 6)
 """The first release that needs the ids."""
@@ -150,7 +150,7 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
             [*command, path, backend, "show"], environment={**ENVIRONMENT, "CYRUS_USER": user},
             timeout=timeout / 2).stdout.decode("utf-8", "replace")
         mailboxes = [mailbox for mailbox in parse(output)
-                     if not mailbox.name.rpartition("!")[2].startswith(deleted_prefix)]
+                     if not split_domain(mailbox.name)[1].startswith(deleted_prefix)]
         # Save the names first, so that they can be compared later even if the rest times out.
         save_expected_mailboxes(machine, imapd, [mailbox.name for mailbox in mailboxes])
         lost: dict[str, str] = pickle.loads(
@@ -238,11 +238,11 @@ def _directories(root: str, imapd: Imapd, mailbox: MailboxRecord) -> list[str]:
 
     With hashimapspool, there is a one-character directory between the partition and the name.
     """
-    domain, at, local = mailbox.name.rpartition("!")
+    domain, local = split_domain(mailbox.name)
     relative = glob.escape(local.replace(".", "/"))
     patterns = [f"domain/{glob.escape(domain)}/{relative}",
                 f"domain/?/{glob.escape(domain)}/?/{relative}"] \
-        if at else [relative, f"?/{relative}"]
+        if domain else [relative, f"?/{relative}"]
     return [place for use in imapd.uses
             if use.purpose in (DATA, METADATA) and use.partition == mailbox.partition
             for pattern in patterns

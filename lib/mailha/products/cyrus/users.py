@@ -9,6 +9,7 @@ import re
 from typing import Iterable
 
 from mailha.node.commands import ChildMissing
+from mailha.node.files import read_beginning
 from mailha.node.machine import Machine
 from mailha.products.cyrus import saslauthd
 
@@ -32,8 +33,7 @@ def mailbox_owners(directories: Iterable[tuple[str, list[str]]]) -> list[str]:
     owners: set[str] = set()
     for directory, names in directories:
         if "cyrus.header" in names:
-            with contextlib.suppress(OSError), open(f"{directory}/cyrus.header", "rb") as header:
-                owners.update(_OWNER.findall(header.read(1 << 16).decode("latin-1"))[:1])
+            owners.update(_OWNER.findall(read_beginning(f"{directory}/cyrus.header"))[:1])
         if len(owners) == 10:
             break
     return sorted(owners)

@@ -135,7 +135,8 @@ class DiskQuestions:
         else:
             self.named = {host.name: names for host in self._hosts}
         volumes = _distribute(directories, names, group)
-        data.require_space(self._original, volumes, self._sizes(), staying_paths)
+        for warning in data.require_space(self._original, volumes, self._sizes(), staying_paths):
+            self._terminal.warn(warning)
         for number, volume in enumerate(volumes):
             self._compare_storage(number, volume, staying_paths)
         self.confirm(0)

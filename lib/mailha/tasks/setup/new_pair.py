@@ -130,6 +130,7 @@ class NewPairSetup:
                 ],
                 self._terminal.line,
             )
+            self._terminal.say(_describe_lockout(pair))
             self._terminal.say("Nothing was changed.")
             return
         if changes or phase is not Phase.PREPARING:
@@ -379,6 +380,10 @@ def _describe_cluster(links: Sequence[CommonNetwork], seconds: int) -> str:
     )
 
 
+def _describe_lockout(pair: Pair) -> str:
+    return data.describe_lockout(pair.active, list(pair.site.contents.mounts))
+
+
 def _describe_plan(
     pair: Pair, here: Node, restarts: Sequence[str], ip6: str
 ) -> list[tuple[str, str]]:
@@ -393,7 +398,7 @@ def _describe_plan(
     parts += [
         f"Setup formats {_disks(pair)}, and copies the data of the machine '{site.active}' while "
         "the site keeps running.",
-        "Clients are locked out for a few minutes. Setup starts the site from the copy on each "
+        f"{_describe_lockout(pair)} Setup starts the site from the copy on each "
         "node, and compares the results. After any difference, error or Ctrl-C, the single server "
         "runs again.",
         f"The cluster starts the site on {site.active}, at "

@@ -22,7 +22,17 @@ from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.places import is_within
 from mailha.site.survey import SiteSurvey
-from mailha.steps import cluster, configuration, corosync, docker, drbd, host_names, progress, units
+from mailha.steps import (
+    cluster,
+    configuration,
+    corosync,
+    docker,
+    drbd,
+    host_names,
+    progress,
+    units,
+    users,
+)
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks import preflight
@@ -178,6 +188,7 @@ class SiteQuestions:
         ip6 = address_questions.address6(self._questions)
         docker.require_movable(pair.active, pair.site.contents._replace(address6=ip6))
         preflight.require_no_fixed_address(pair, site_survey.inventory)
+        users.require_within_limit(pair.active, pair.standby)
         preflight.require_network_mounts(pair, site_survey.inventory, self._stays)
         if POSTFIX.agent.name in site_survey.products:
             postfix.require_movable_queue(pair)

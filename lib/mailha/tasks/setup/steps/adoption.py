@@ -166,7 +166,8 @@ class CopyDirectories(Step):
         adoption, site = self._adoption, self._adoption.pair.site
         place = _require_disk(adoption.pair)
         free = int(self.node.run(["df", "--output=avail", "--block-size=1M", place]).split()[-1])
-        needed = data.size(self.node, list(adoption.sources), site.contents.machine)
+        # Count to the end: a copy that fills this disk would stop the mail.
+        needed = data.size(self.node, list(adoption.sources), site.contents.machine, COPY_TIMEOUT)
         if free * 0.9 < needed < data.UNKNOWN_SIZE:
             raise errors.Failed(
                 f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, "

@@ -7,8 +7,10 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import re
+import shlex
 from typing import Iterator, Mapping, Sequence
 
 from mailha.common import errors
@@ -27,6 +29,12 @@ from mailha.steps.state import MOVED
 UNKNOWN_SIZE = 1 << 40
 """The size that stands for "counting takes too long"."""
 
+COUNT_TIMEOUT = 20.0
+"""How long the size is counted while the administrator waits, in seconds."""
+
+LOCKOUT_PER_MILLION = 3
+"""The minutes for which a million files lock the clients out; see docs/benchmarks.md."""
+
 MMAP_WRITE_DELAY = 60
 """Seconds for which a program may write through a memory map without changing the file's times."""
 
@@ -42,7 +50,9 @@ FIRST_LINE = '"$@" 2>&1 | head -n 1'
 """Runs a command only until it has printed a line."""
 
 
-def size(node: Node, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
+def size(
+    node: Node, directories: Sequence[str], kept: Sequence[str] = (), timeout: float = COUNT_TIMEOUT
+) -> int:
     """Return the size of these directories in MiB, or UNKNOWN_SIZE.
 
     kept: paths to leave out.
@@ -52,26 +62,58 @@ def size(node: Node, directories: Sequence[str], kept: Sequence[str] = ()) -> in
     options = [f"--exclude={path}" for path in kept if path.startswith("/")]
     du = ["du", "--total", "--summarize", "--block-size=1M", *options, "--", *directories]
     # du fails if a file vanishes, but still prints the total.
-    total = re.search(r"(?m)^(\d+)\ttotal$", node.attempt(["timeout", "20", *du]).stdout)
+    output = node.attempt(["timeout", f"{timeout:.0f}", *du], timeout=timeout + 60).stdout
+    total = re.search(r"(?m)^(\d+)\ttotal$", output)
     return int(total[1]) if total else UNKNOWN_SIZE
 
 
 def require_space(
     node: Node, volumes: Sequence[Volume], capacities: Sequence[int], kept: Sequence[str]
-) -> None:
-    """Raise errors.Failed if a disk is too small.
+) -> list[str]:
+    """Raise errors.Failed if a disk is too small. Return a warning for each that may be.
 
     capacities: the size of each disk, in bytes.
     """
+    warnings = []
     for volume, capacity in zip(volumes, capacities):
         needed = size(node, volume.directories, kept)
-        if capacity >> 20 < needed < UNKNOWN_SIZE:
+        if needed == UNKNOWN_SIZE:
+            warnings.append(
+                f"it is unknown whether the data fit into the {capacity >> 20} MiB of "
+                f"{volume.device}, because they could not be measured in {COUNT_TIMEOUT:.0f} s; "
+                f"run this on {node.name}: du -scm {shlex.join(volume.directories)}"
+            )
+        elif needed > capacity >> 20:
             raise errors.Failed(
                 f"{volume.device} holds only {capacity >> 20} MiB, but {node.name} has {needed} "
                 f"MiB in {errors.join_names(list(volume.directories))}",
                 remedy="specify a larger disk or several disks, or answer that a large directory "
                 "belongs to the machine",
             )
+    return warnings
+
+
+def describe_lockout(node: Node, directories: Sequence[str]) -> str:
+    """Return the sentence about the length of the lockout.
+
+    To count the files would take minutes, but their file systems know an upper limit.
+    """
+    output = node.attempt(["df", "--output=iused,source", "--", *directories]).stdout
+    files = {}
+    for count, device in re.findall(r"(?m)^ *(\d+|-) +(.+)$", output):
+        files[device] = int(count) if count.isdigit() else 0
+    if not files or not all(files.values()):  # Btrfs reports none
+        return (
+            f"Clients are locked out for about {LOCKOUT_PER_MILLION} minutes for each million "
+            "files; their number is unknown."
+        )
+    millions = sum(files.values()) / 1e6
+    if millions <= 1:
+        return "Clients are locked out for a few minutes."
+    return (
+        f"Clients are locked out for about {math.ceil(millions * LOCKOUT_PER_MILLION)} minutes, if "
+        f"most of the {millions:.1f} million files in the site's file systems move."
+    )
 
 
 def clock(node: Node) -> int:
