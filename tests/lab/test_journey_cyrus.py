@@ -76,7 +76,7 @@ def test_setup_creates_a_working_pair(lab, runs):
 
 
 def test_setup_asks_at_most_fourteen_questions_and_none_after_the_restart(runs):
-    asked = ["the other machine, in let_in()", *prompts(runs[0])]
+    asked = prompts(runs[0])
     assert len(set(asked)) == len(asked) <= 14, asked
     assert "/dev/san-mail" in asked[-1] and not prompts(runs[1])
 

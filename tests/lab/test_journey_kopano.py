@@ -65,7 +65,7 @@ def test_setup_offers_the_present_addresses_and_says_how_to_renumber(lab, serves
     serves_as_before("bob")
     result = answer(lab, ["disk for the mail", "/dev/san-mail /dev/san-more"],
                     ["address for the mail clients", ""])
-    assert result.returncode == 1 and len(["the other machine", *prompts(result)]) <= 14
+    assert result.returncode == 1 and len(prompts(result)) <= 14
     assert (f"Remove {ADDRESS} and {SECOND} from the network's configuration of bob: "
             f"{ubuntu.NETPLAN}.") in words(result)
     assert result.stdout.count("KeepConfiguration=static") == 2

@@ -162,7 +162,7 @@ def test_mistake_in_the_answers_file_is_refused_before_any_change(
     monkeypatch.setattr("os.uname", lambda: SimpleNamespace(nodename="MAILA"))
     monkeypatch.setattr("os.chdir", lambda path: None)
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    monkeypatch.setattr(OtherNodeLogin, "ask", lambda self: Node(machine, "MAILB"))
+    monkeypatch.setattr(OtherNodeLogin, "ask", lambda self, again: Node(machine, "MAILB"))
     monkeypatch.setattr(preflight, "require_tools", begin)
     options = SimpleNamespace(answers=tmp_path / "answers", answer=False, move=False,
                               load_ports=False,

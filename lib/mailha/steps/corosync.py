@@ -26,6 +26,8 @@ CIB = "/var/lib/pacemaker/cib"
 
 UNITS = ("corosync", "pacemaker")
 
+HEADER = "# Made by 'mailha setup'; the same on both nodes."
+
 MAX_LINKS = 2
 """The maximum number of networks that Corosync uses."""
 
@@ -193,7 +195,7 @@ def render_config(hosts: Sequence[Node], links: Sequence[CommonNetwork]) -> str:
             f"    node {{\n        name: {host.name}\n        nodeid: {number + 1}\n"
             f"{addresses}    }}\n"
         )
-    return f"""# Made by 'mailha setup'; the same on both nodes.
+    return f"""{HEADER}
 totem {{
     version: 2
     # A witness distinguishes its pairs by this name.

@@ -3,25 +3,34 @@
 
 from __future__ import annotations
 
-from typing import Iterator, Sequence
+from typing import Collection, Iterator, Sequence
 
 from mailha.check.companions import ONE_NODE_FILE
 from mailha.cluster.fence_agents import BMC, SETUP_OFFERS, setup_offer
 from mailha.common import errors, text_files
-from mailha.console.questions import YES, Questions
+from mailha.console.questions import NO, YES, Questions
 from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
-from mailha.site import devices, model
+from mailha.pair.paths import MARKER
+from mailha.site import closed_ports, devices, model
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Site
-from mailha.steps import runner
+from mailha.steps import disk, runner
 from mailha.steps.step import Step
-from mailha.tasks.setup import alert_questions, change, change_questions, inventory_screen
+from mailha.tasks.setup import (
+    alert_questions,
+    change,
+    change_questions,
+    inventory_screen,
+    routed_questions,
+)
 from mailha.tasks.setup.alert_answers import RECIPIENT, wants_no_alerts
 from mailha.tasks.setup.change_questions import NONE
 from mailha.tasks.setup.fencing_questions import WATCHDOG
-from mailha.tasks.setup.running_pair import CONVERT
+from mailha.tasks.setup.network_questions import CLOSE_PORTS
+from mailha.tasks.setup.running_pair import CONVERT, places_of_service
 from mailha.tasks.setup.steps import alerts
+from mailha.tasks.setup.watchdog_questions import SBD_DISK
 
 
 def compare_answers(terminal: Terminal, questions: Questions, node: Node) -> Step | None:
@@ -47,7 +56,17 @@ def compare_answers(terminal: Terminal, questions: Questions, node: Node) -> Ste
     alert_questions.warn_of_undeliverable_alerts(terminal, questions, node, settings)
     if settings.has_alerts:
         answers.pop(RECIPIENT, "")  # alert_questions.update() applies it
-    for name, reason in _find_inapplicable_answers(answers, site, node):
+    inapplicable = [
+        *_find_inapplicable_answers(answers, site, node),
+        *_changed_since_first_setup(questions, site, node),
+    ]
+    for name, reason, deciding_names in _find_unused_answers(answers, site, node):
+        # The first setup accepts an answer that another one makes needless. Its file stays valid.
+        if not any(map(answers.get, deciding_names)):
+            inapplicable.append((name, reason))
+        elif not inapplicable:
+            terminal.warn(f"the answer '{name}' is ignored: {reason}")
+    for name, reason in inapplicable:
         raise errors.Failed(
             f"the answer '{questions.name_in_file(name)}' cannot be applied: {reason}",
             remedy="nothing was changed; correct the answers file",
@@ -81,6 +100,17 @@ def _find_inapplicable_answers(
         )
     if answers.get("disk") and not _is_mail_disk(answers["disk"], site, node):
         yield "disk", f"the mail is on {site.volumes[0].device}, and setup does not move it"
+    for host, present in site.backing.items():
+        name = f"disk.{_short_name(host)}"
+        if answers.get(name) and list(map(disk.device, answers[name].split())) != present:
+            yield name, f"DRBD uses {' '.join(present)} on {host}; 'mailha replace' changes that"
+    for name, answer in answers.items():
+        if name.startswith(inventory_screen.SERVICE_PREFIX):
+            places = places_of_service(name.removeprefix(inventory_screen.SERVICE_PREFIX), site)
+            wanted = answer.partition(" ")[0]
+            is_way_back = wanted == inventory_screen.MAIL or inventory_screen.BOTH in places
+            if is_way_back and wanted not in ("", *places):
+                yield name, f"the pair has '{places[0]}', and setup cannot take that back"
     if wants_no_alerts(answers.get(RECIPIENT, "")) and site.recipient:
         yield (
             RECIPIENT,
@@ -90,6 +120,61 @@ def _find_inapplicable_answers(
     if not site.contents.group and answers.get(CONVERT, "").lower() not in YES:
         for name in _exceptions_to_what_moves(answers, node):
             yield name, f"it needs '{CONVERT}: yes'; {ONE_NODE_FILE} lists what stays in this pair"
+
+
+def _changed_since_first_setup(
+    questions: Questions, site: Site, node: Node
+) -> Iterator[tuple[str, str]]:
+    """Yield (name, reason) for each changed answer that only a new pair uses."""
+    answers = questions.given("")
+    # Only the node that ran the first setup remembers its answers.
+    holders = [questions.known("mail"), site.active] if questions.known("mail") else site.nodes
+    if answers.get("mail") and _short_name(answers["mail"]) not in map(_short_name, holders):
+        yield "mail", "the mail is in the cluster; 'mailha switchover' moves it to the other node"
+    if wanted := answers.get(CLOSE_PORTS, "").lower():
+        listed = node.read(closed_ports.FILE) or ""
+        was_declined = questions.known(CLOSE_PORTS).lower() in NO
+        would_open = wanted in NO and listed.startswith(MARKER)
+        would_close = wanted in YES and was_declined and not listed
+        if would_open or would_close:
+            yield CLOSE_PORTS, f"in a running pair, only {closed_ports.FILE} decides that"
+
+
+def _find_unused_answers(
+    answers: dict[str, str], site: Site, node: Node
+) -> Iterator[tuple[str, str, Collection[str]]]:
+    """Yield each answer about a part that the pair lacks.
+
+    Each is (name, reason, the names of the answers that decide whether a pair has that part).
+    """
+    tie_breaker = answers.get(WATCHDOG) or site.watchdog
+    needed_tie_breakers = {model.WITNESS: model.WITNESS, SBD_DISK: model.DISK}
+    used = _used_fencing_answers(answers, site, node)
+    for name in filter(answers.get, answers):
+        if name in needed_tie_breakers and tie_breaker != needed_tie_breakers[name]:
+            yield name, f"it needs '{WATCHDOG}: {needed_tie_breakers[name]}'", [WATCHDOG]
+        elif name.startswith("disk.") and not site.mirror:
+            yield name, "the pair has no DRBD", ["disk"]
+        elif name in (routed_questions.TIMEOUT, routed_questions.TEST) and not site.address_command:
+            yield name, "the pair has no address command", ["address"]
+        elif name.startswith(("bmc", "fence-")) and name not in used:
+            yield name, "no fencing device uses it", {"fencing", "bmc-user"} - {name}
+
+
+def _used_fencing_answers(answers: dict[str, str], site: Site, node: Node) -> set[str]:
+    """Return the names of the fencing answers that setup applies, or compares with the pair."""
+    current = _fencing_values(site)
+    used = {*current, *_default_values(answers, current, node), change_questions.BMC_CONFIRM_ANSWER}
+    for host in change.bmcs(site):
+        used.update(["bmc-user", f"bmc.{host}"])
+    for name, script in change_questions.PASSWORD_SCRIPTS.items():
+        if script in change.password_scripts(site):
+            used.add(name)
+    return used
+
+
+def _short_name(node: str) -> str:
+    return node.partition(".")[0].lower()
 
 
 def _exceptions_to_what_moves(answers: dict[str, str], node: Node) -> Iterator[str]:
@@ -131,7 +216,7 @@ def _fencing_values(site: Site) -> dict[str, set[str]]:
         current["fencing"] = {WATCHDOG} if site.fencing else {WATCHDOG, NONE}
     bmcs = change.bmcs(site)
     for target, devices_of_node in site.fencing.items():
-        host = target.partition(".")[0].lower()
+        host = _short_name(target)
         for device in devices_of_node:
             for name, value in _answers_for(device, host, is_own_bmc=host in bmcs):
                 current.setdefault(name, set()).add(value)
@@ -181,13 +266,14 @@ def _default_values(
 
 
 def _is_mail_disk(answer: str, site: Site, node: Node) -> bool:
-    """Return True if the mail is on the disks that an answer names. Ignore unknown devices."""
+    """Return True if the mail is on the disks that an answer names."""
     if site.mirror or answer == "drbd":
         return bool(site.mirror) and answer == "drbd"
     used = _kernel_names(node, ["--list", "--inverse"], [volume.device for volume in site.volumes])
     if not used:
         return True
-    return all(_kernel_names(node, ["--nodeps"], [word]) <= used for word in answer.split())
+    named = [_kernel_names(node, ["--nodeps"], [word]) for word in answer.split()]
+    return all(names and names <= used for names in named)
 
 
 def _kernel_names(node: Node, options: Sequence[str], paths: Sequence[str]) -> set[str]:

@@ -104,6 +104,7 @@ class DiskQuestions:
         self._setup_id = setup_id
         self.named: dict[str, list[str]] = {}
         self.mirrored = False
+        self._has_asked_unencrypted = False
 
     def choose(
         self,
@@ -125,6 +126,7 @@ class DiskQuestions:
         """
         self._original = original
         reuse = reuse and self._questions.is_given("disk")
+        self._has_asked_unencrypted |= reuse
         shared = disk.shared_disks(self._hosts)
         free = {host.name: disk.free_disks(host, shared) for host in self._hosts}
         names = self._ask_disks(shared, free, directories, reuse)
@@ -271,7 +273,7 @@ class DiskQuestions:
                 "store the mail without encryption, yes or no",
                 "no",
                 validate_yes_no,
-                reuse=True,
+                reuse=self._has_asked_unencrypted,
             ).lower()
             not in YES
         ):
@@ -281,6 +283,7 @@ class DiskQuestions:
                 remedy="specify a LUKS device that each machine opens at "
                 f"boot, or answer '{UNENCRYPTED}: yes'",
             )
+        self._has_asked_unencrypted = True
 
     def _show_choices(
         self,

@@ -95,7 +95,7 @@ class FencingQuestions:
         password_script = BMC_PASSWORD if kind == BMC else PASSWORD
         try:
             fencing.finish(self._machine, self._by_name)
-            are_tested = all(fencing.is_tested(self._machine, name) for name in self._by_name)
+            are_tested = self._are_tested()
             offer = setup_offer(kind)
             if kind == BMC or offer is None:
                 return self._ask_bmcs(are_tested)
@@ -119,9 +119,14 @@ class FencingQuestions:
                 host.remove(password_script)
             raise
 
+    def _are_tested(self) -> bool:
+        return all(fencing.is_tested(self._machine, name) for name in self._by_name)
+
     def _ask_kind(self) -> str:
         """Ask for the kind of device. Raises FatalError if the pair would have no fencing."""
+        reuse = self._are_tested()
         is_new = not self._questions.is_given("fencing")
+        is_asked = self._questions.will_ask("fencing", _validate_method, reuse)
         # On a physical machine the program prints "none", and exits with 1.
         hypervisor = self._hosts[0].run(
             ["systemd-detect-virt", "--vm"], accept=(0, 1, NO_SUCH_PROGRAM)
@@ -129,7 +134,8 @@ class FencingQuestions:
         default = _DEFAULT_KINDS.get(hypervisor, BMC)
         if self._questions.is_given("bmc-user"):
             default = BMC  # answers from a release that supported only BMCs
-        elif is_new:
+            is_new = False
+        if is_new or is_asked:
             self._terminal.say(
                 "Before one machine takes over, it powers off (fences) the other "
                 "one, so that only one machine writes to the mail disk. These "
@@ -147,7 +153,7 @@ class FencingQuestions:
                     ),
                 ]
             )
-            if default != BMC:
+            if is_new and default != BMC:
                 self._terminal.say(
                     f"The default is '{default}' only because {self._hosts[0].name} "
                     f"is a virtual machine ({hypervisor}). Setup cannot see what "
@@ -158,7 +164,7 @@ class FencingQuestions:
             f"fencing method for these machines; or '{NONE}'",
             default,
             _validate_method,
-            reuse=True,
+            reuse=reuse,
         )
         kind = _device_in(answer)
         tie_breaker = self._questions.given("").get(WATCHDOG, "")
@@ -167,7 +173,7 @@ class FencingQuestions:
             self._questions.forget("fencing")
             raise FatalError(NO_FENCING_REASON, remedy=NO_FENCING_REMEDY)
         offer = setup_offer(kind)
-        if is_new and offer and offer.needs:
+        if (is_new or is_asked) and offer and offer.needs:
             self._terminal.say(f"You need {offer.needs}.")
         return kind
 

@@ -14,7 +14,7 @@ from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.keys import public_key
+from mailha.pair.keys import COMMENT, public_key
 from mailha.pair.node import Node, local
 from mailha.site import model
 from mailha.site.model import Pair
@@ -37,19 +37,43 @@ class OtherNodeLogin:
         self._here = local(machine)
         self.logins = contextlib.ExitStack()
 
-    def ask(self) -> Node:
-        """Ask for the other machine, wait until root can log in to it, and return it."""
+    def ask(self, *, again: bool = False) -> Node:
+        """Ask for the other machine, wait until root can log in to it, and return it.
+
+        again: ask even if the earlier answer works.
+        """
         public_key(self._machine)  # creates setup's SSH key if it does not exist yet
-        address = self._questions.known("other")
-        is_reachable = bool(address) and not self._login_error(address)
-        return self._log_in(
-            self._questions.ask(
-                "other",
-                "the other machine, by name or address",
-                check=self._validate,
-                reuse=is_reachable,
-            )
+        earlier = self._questions.known("other")
+        is_reachable = bool(earlier) and not self._login_error(earlier)
+        address = self._questions.ask(
+            "other",
+            "the other machine, by name or address",
+            check=self._validate,
+            reuse=is_reachable and not again,
         )
+        if is_reachable and address != earlier:
+            self._terminal.say(
+                f"If {earlier} is a third machine, remove what setup has left there: the key "
+                f"{COMMENT} in {peers.AUTHORIZED_KEYS}, and any fencing password in /etc/mailha."
+            )
+        return self._log_in(address)
+
+    def require_same_peer(self, names: Sequence[str]) -> None:
+        """Raise errors.Failed if the answers file for a running pair names a third machine."""
+        address = self._questions.given("").get("other", "")
+        paired = [peer.address for peer in peers.peers(self._machine)]
+        links = self._machine.files.text(corosync.FILE).split()
+        if not paired or address in ("", self._questions.known("other"), *paired, *links):
+            return
+        if address.partition(".")[0].lower() in map(str.lower, names):
+            return
+        # This login accepts only the host keys of the paired node.
+        with access.temporary_key(self._machine, address):
+            if problem := self._validate(address):
+                raise errors.Failed(
+                    f"the answer 'other' does not lead to the other node: {problem}",
+                    remedy="correct the answers file; 'mailha replace' replaces a node",
+                )
 
     def peer(self, names: Sequence[str] = ()) -> Node:
         """Return the other node of an existing pair, without asking for it. Raises errors.Failed.

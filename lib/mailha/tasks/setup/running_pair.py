@@ -25,6 +25,7 @@ from mailha.products.catalog import mail_servers, of_resource
 from mailha.services import contents
 from mailha.site import watch_settings
 from mailha.site.model import Pair, Site
+from mailha.site.places import is_within
 from mailha.steps import config_sync, configuration, runner
 from mailha.steps.standby import standby_changes
 from mailha.steps.step import Step
@@ -102,10 +103,29 @@ def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bo
     return True
 
 
+def places_of_service(name: str, site: Site) -> list[str]:
+    """Return the answers to 'service.NAME' that the pair has. name: in lower case."""
+    places = []
+    for answer, listed in (
+        (inventory_screen.BOTH, site.contents.both),
+        (inventory_screen.STAYS, site.contents.machine),
+    ):
+        stems = {entry.lower().removesuffix(".service") for entry in listed}
+        if name.removesuffix(".service") in stems:
+            places.append(answer)
+    return places or [inventory_screen.MAIL]
+
+
 def has_new_overrides(questions: Questions, site: Site) -> bool:
-    """Return True if the answers 'machine' or 'move' name something that is new to the pair."""
+    """Return True if the answers about what moves name something that is new to the pair."""
     if not site.contents.group:
         return False
+    for name, answer in questions.given(inventory_screen.SERVICE_PREFIX).items():
+        wanted, _, directory = answer.partition(" ")
+        if wanted and wanted not in places_of_service(name, site):
+            return True
+        if directory and not is_within(directory.strip(), list(site.contents.mounts)):
+            return True
     named: set[str] = set()
     for name in (inventory_screen.MACHINE, inventory_screen.MOVE):
         named.update(questions.given(name).get("", "").replace(",", " ").split())
@@ -147,7 +167,6 @@ def _confirm(
     if dry_run:
         terminal.say("Nothing was changed.")
     elif not questions.agree("load", "apply the pending steps"):
-        questions.forget(CONVERT)
         raise errors.Failed("nothing was changed", remedy="run 'mailha setup' again to continue")
     return not dry_run
 
@@ -160,6 +179,9 @@ def _extend(
     work: Work,
     dry_run: bool,
 ) -> None:
+    # Until the steps are confirmed, the next run offers the conversion again.
+    is_conversion = bool(questions.known(CONVERT))
+    questions.forget(CONVERT)
     extension = plan_extension(pair)
     is_new = inventory_screen.show(
         terminal,
@@ -184,6 +206,8 @@ def _extend(
     steps = extend.steps(extension, repair.steps(planned, work.repairs))
     if not _confirm(terminal, questions, steps, dry_run):
         return
+    if is_conversion:
+        questions.remember(CONVERT, "yes")
     with unit.reserved(machine, "setup"):
         require_unchanged(pair)
         if not questions.is_unattended:

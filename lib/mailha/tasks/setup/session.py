@@ -22,6 +22,7 @@ from mailha.pair.keys import public_key, remove_keys
 from mailha.pair.node import Node, local
 from mailha.pair.paths import DIRECTORY
 from mailha.site import model
+from mailha.steps import corosync
 from mailha.steps.interruptions import SIGNALS
 from mailha.steps.step import Step
 from mailha.sync import peers
@@ -39,6 +40,7 @@ from mailha.tasks.setup import (
     running_pair,
     undo_pair,
 )
+from mailha.tasks.setup.consent import AGREED
 from mailha.tasks.setup.new_pair import NewPairSetup
 from mailha.tasks.setup.other_node import OtherNodeLogin, peer_address, read_pair
 from mailha.tasks.setup.phase import Phase, migrating_nodes, read_phase
@@ -145,7 +147,9 @@ class Setup:
 
     def _create_pair(self) -> None:
         """Begin or resume the first setup."""
-        nodes = self._both_nodes(self.login.ask())
+        has_cluster = corosync.HEADER in self._machine.files.text(corosync.FILE)
+        is_confirmed = has_cluster or bool(self._questions.known(AGREED))
+        nodes = self._both_nodes(self.login.ask(again=not is_confirmed))
         phase = read_phase(self._machine, nodes)
         if phase is Phase.MIGRATING:
             self._follow_migration(nodes)
@@ -286,9 +290,9 @@ class Setup:
             if ask_changes or self._questions.is_unattended:
                 raise
             return  # _introduce() reports the error
-        self._questions.require_known(
-            answers_file.QUESTIONS, [name.partition(".")[0] for name in site.nodes]
-        )
+        names = [name.partition(".")[0] for name in site.nodes]
+        self._questions.require_known(answers_file.QUESTIONS, names)
+        self.login.require_same_peer(names)
         self._recipient_step = comparison.compare_answers(
             self._terminal, self._questions, self._here
         )
