@@ -411,3 +411,16 @@ def test_queued_start_job_is_cancelled(node: Node) -> None:
     assert "monitor" in answer.reason and "systemctl list-jobs" in answer.reason
     assert unit(node.machine, "monitor").job == ""
     assert node.stop().code == 0 and node.alive() == []
+
+
+def test_deferred_mail_is_flushed_once_all_services_run(
+        node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    seen = []
+    monkeypatch.setattr("mailha.services.flush_request.send", lambda *_: seen.append(node.alive()))
+    node.started()
+    assert seen == [sorted(NAMES)]
+
+
+def test_first_start_after_a_boot_creates_the_socket_directory(node: Node) -> None:
+    node.machine.files.directories -= {"/run/kopano", "/var/run/kopano"}
+    assert "/run/kopano" in node.started().machine.files.directories
