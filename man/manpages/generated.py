@@ -9,7 +9,7 @@ from manpages import roff
 
 from mailha.agent import loading
 from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Parameter
-from mailha.cli import commands, main
+from mailha.cli import main
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
 from mailha.fencing.metadata import option_syntax
 

@@ -21,7 +21,7 @@ from test_task_setup_undo import finished_pair
 from test_task_takeover import network  # noqa: F401
 from test_task_update import offering
 
-from mailha.cli import commands, main
+from mailha.cli import main
 from mailha.console import questions
 from mailha.pair.node import LOG
 from mailha.pair.paths import DIRECTORY, KEY, KNOWN_HOSTS
