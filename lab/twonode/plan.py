@@ -92,11 +92,6 @@ class Plan:
         """The nodes and the witness."""
         return (*self.nodes, self.witness) if self.witness else self.nodes
 
-    @property
-    def dies_silently(self) -> bool:
-        """True if a machine loses its cables before its power, so that it sends no FIN."""
-        return bool(self.witness or self.watchdogs)
-
     def to_json(self) -> str:
         """Return the plan as text."""
         return json.dumps(asdict(self))

@@ -96,11 +96,14 @@ class Node:
             self._then = None
         elif self.state == "on":
             assert self.process is not None
+            # The node must be silent: no process may report its dead disk to a client, and the
+            # kernel must not send a FIN for a killed process.
+            (self.group / "cgroup.freeze").write_text("1")
             self._stop_disks()
-            if self._plan.dies_silently:
-                network.drop_carriers(self.name)
+            network.drop_carriers(self.name)
             self._stop_watchdog()
             os.kill(self.process, signal.SIGKILL)
+            (self.group / "cgroup.freeze").write_text("0")
             self.state, self._then = "dying", None
             self._events.say(f"{self.name}: power lost")
 
