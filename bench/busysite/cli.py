@@ -6,15 +6,16 @@ from __future__ import annotations
 import argparse
 import resource
 
-from busysite import deliveries, load
+from busysite import deliveries, load, users
 from failovertime import cli, report, rounds
 from sidebyside import command, machine
 
 DESCRIPTION = """\
 Measure a busy site with Postfix and Dovecot, in a pair made by 'mailha setup' and in the same site
-built by hand: the deliveries per second, the bytes written, and the seconds without mail under
-load. It takes about half an hour. The exit code is 0 if all targets are met, 1 if not, and 2 if
-nothing could be measured."""
+built by hand: the deliveries per second, the bytes written, the seconds without mail under load,
+and what waiting mail programs notice. At the end, the pair built by hand gets the faults again with
+ocf:heartbeat:portblock. It takes about an hour. The exit code is 0 if all targets are met, 1 if
+not, and 2 if nothing could be measured."""
 
 
 def run(options: argparse.Namespace) -> int:
@@ -31,9 +32,14 @@ def run(options: argparse.Namespace) -> int:
         command.say("filling the queues")
         for pair in pairs:
             load.fill_queue(pair)
-        results = rounds.measure(pairs, options.runs, load.sessions)
+        results = rounds.measure(pairs, options.runs, users.waiting)
+        _, by_hand = pairs
+        by_hand.add_portblock()
+        results.update(rounds.measure([by_hand], options.runs, users.waiting))
     is_fast = cli.print_results(load.SITE, results, options)
-    return 0 if is_fast and all(verdicts.values()) else 1
+    of_users = users.verdicts(results)
+    print(f"\n{users.table(results)}\n\n{report.verdict_lines(of_users)}")
+    return 0 if is_fast and all(verdicts.values()) and all(of_users.values()) else 1
 
 
 def main() -> int:

@@ -1,17 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The busy site: its users, their open sessions, and a long queue."""
+"""The busy site: its users, and a long queue."""
 
 from __future__ import annotations
 
-import contextlib
-import socket
 from dataclasses import replace
-from typing import Iterator
 
-from failovertime.pairs import TIMEOUT, NotMeasured, Pair
+from failovertime.pairs import NotMeasured, Pair
 from failovertime.sites import POWER_CUT, SITES, SWITCHOVER
-from mailserver.pairs import ADDRESS, sh
-from mailserver.sites import PASSWORD, SHOP
+from mailserver.pairs import sh
+from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
 
 USERS = 2000
 SESSIONS = 1000
@@ -25,7 +22,10 @@ for user in $(seq -f user%g {USERS}); do
 done 3>>/etc/dovecot/users 4>>/etc/postfix/mailboxes
 cat >>/etc/dovecot/local.conf <<END
 disable_plaintext_auth = no
-default_client_limit = {3 * SESSIONS}
+default_client_limit = {8 * SESSIONS}
+service imap-login {{
+  process_limit = {2 * SESSIONS}
+}}
 service imap {{
   process_limit = {2 * SESSIONS}
 }}
@@ -38,6 +38,7 @@ systemctl restart dovecot postfix@-
 SITE = replace(
     SITES["dovecot"],
     title=f"{USERS} users, {SESSIONS} IMAP sessions, {DEFERRED} deferred messages",
+    archive=replace(FOR_TOWN, name="busy", packages=(*FOR_TOWN.packages, "iptables")),
     script=_SCRIPT,
     mebibytes=6144,
     targets={(POWER_CUT, "SMTP"): 0.55, (SWITCHOVER, "SMTP"): 0.55, (SWITCHOVER, "IMAP"): 1.0},
@@ -75,23 +76,3 @@ def fill_queue(pair: Pair) -> None:
     queued = int(sh(pair.lab, pair.wait_until_idle(), _FILL_QUEUE))
     if queued < DEFERRED:
         raise NotMeasured(f"{pair.title}: the queue has only {queued} messages")
-
-
-@contextlib.contextmanager
-def sessions(pair: Pair) -> Iterator[None]:
-    """Keep SESSIONS users waiting for new mail. They do not reconnect. Raises NotMeasured."""
-    with contextlib.ExitStack() as stack:
-        for number in range(1, SESSIONS + 1):
-            connection = stack.enter_context(pair.lab.connect(ADDRESS, 143, TIMEOUT))
-            _begin_idle(connection, f"user{number}@shop.example")
-        yield
-
-
-def _begin_idle(connection: socket.socket, user: str) -> None:
-    connection.settimeout(TIMEOUT)
-    with connection.makefile("rb") as replies:
-        replies.readline()
-        connection.sendall(f"1 LOGIN {user} {PASSWORD}\r\n2 SELECT INBOX\r\n3 IDLE\r\n".encode())
-        while not (reply := replies.readline()).startswith(b"+"):
-            if not reply or reply.split()[1] in (b"NO", b"BAD"):
-                raise NotMeasured(f"{user} cannot open the inbox: {reply!r}")

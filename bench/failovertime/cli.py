@@ -13,7 +13,7 @@ from typing import Callable, Iterator
 from failover.cluster import NotInTime
 from failover.mailboxes import Refused
 from failovertime import report, rounds
-from failovertime.pairs import ByHand, BySetup, NotMeasured, Pair
+from failovertime.pairs import ByHand, BySetup, NotMeasured
 from failovertime.sites import SITES, Site
 from sidebyside import command, machine
 from twonode.lab import LabError
@@ -26,7 +26,7 @@ measured."""
 
 
 @contextlib.contextmanager
-def both_pairs(site: Site, token: int) -> Iterator[tuple[Pair, Pair]]:
+def both_pairs(site: Site, token: int) -> Iterator[tuple[BySetup, ByHand]]:
     """Build the site by setup and by hand, and remove both pairs at the end."""
     pairs = BySetup(f"fs{os.getpid()}", site, token), ByHand(f"fh{os.getpid()}", site, token)
     with ThreadPoolExecutor() as pool:

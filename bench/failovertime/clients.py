@@ -45,6 +45,7 @@ class Clients:
 
     accepted: Message-ID -> when the message was acknowledged. logins: when the inbox was opened.
     seen: Message-ID -> when it was first seen as the newest message in the inbox.
+    connected: port -> when it has accepted a connection.
     """
 
     def __init__(self, lab: Lab, account: Account) -> None:
@@ -54,6 +55,7 @@ class Clients:
         self.accepted: dict[str, float] = {}
         self.logins: list[float] = []
         self.seen: dict[str, float] = {}
+        self.connected: dict[int, list[float]] = {25: [], 143: []}
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -100,6 +102,7 @@ class Clients:
     def _port(self, number: int) -> mail.Connect:
         def connect(timeout: float) -> socket.socket:
             connection = self._lab.connect(ADDRESS, number, CONNECT_TIMEOUT)
+            self.connected[number].append(time.time())
             connection.settimeout(timeout)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             return connection

@@ -15,6 +15,7 @@ from failover.watchdogs import NODES, WITNESS
 from failovertime.sites import Site
 from mailserver import pairs
 from mailserver.pairs import ADDRESS, SETUP, sh
+from mailserver.sites import INSTALL
 from twonode.lab import Lab, LabError
 from twonode.plan import BMC_USER
 
@@ -103,6 +104,9 @@ class BySetup(Pair):
                         "reset.bob: yes"]
         lab.up(wait=False)
         pairs.build(lab, self.site.script, answers)
+        if "nftables" in self.site.archive.packages:        # as in Debian's standard system
+            for node in NODES:
+                sh(lab, node, f"{INSTALL} nftables")
         while not self._call_setup():
             wait_for("alice has booted", lambda: self.query(
                 "alice", "systemctl is-system-running").strip() in ("running", "degraded"), TIMEOUT)
@@ -165,8 +169,24 @@ class ByHand(Pair):
                     mv $path $path.old; ln -s /srv/mail$path $path
                 done
                 umount /srv/mail; sync""")
-        lab.execute("alice", ["crm", "--force", "configure", "load", "update", "-"],
-                    input=self._configuration(), timeout=TIMEOUT)
+        self._load(self._configuration())
+
+    def add_portblock(self) -> None:
+        """Block the ports before the address starts; unblock and tickle them after the services."""
+        self.title = "by hand, portblock"
+        for node in NODES:
+            sh(self.lab, node, f"{INSTALL} iptables")
+        sh(self.lab, self.wait_until_idle(), "mkdir /srv/mail/tickle")
+        agent = f"ocf:heartbeat:portblock params protocol=tcp portno=25,143 ip={ADDRESS}"
+        services = " ".join(unit.rstrip("@-") for unit in self.site.units)
+        self._load(f"primitive block {agent} action=block op monitor interval=10s\n"
+                   f"primitive unblock {agent} action=unblock tickle_dir=/srv/mail/tickle "
+                   "op monitor interval=10s\n"
+                   f"group mail disk block address {services} unblock\n")
+
+    def _load(self, text: str) -> None:
+        self.lab.execute("alice", ["crm", "--force", "configure", "load", "update", "-"],
+                         input=text, timeout=TIMEOUT)
 
     def _configuration(self) -> str:
         names = {unit: unit.rstrip("@-") for unit in self.site.units}

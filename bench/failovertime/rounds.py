@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 import math
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Callable, ContextManager, Sequence
 
 from failover import record
@@ -30,21 +30,39 @@ LONGEST = 150.0
 LONGEST_DELIVERY = 30.0
 """Seconds to deliver the messages that are still queued at the end."""
 
-Load = Callable[[Pair], ContextManager[object]]
+
+@dataclass
+class Returns:
+    """What connected users have noticed. times: user -> when the session was open again."""
+
+    times: dict[int, float] = field(default_factory=dict)
+    with_error: set[int] = field(default_factory=set)
+
+
+Load = Callable[[Pair], ContextManager[Returns]]
 """Keeps a pair busy while its context is open."""
+
+
+def _no_load(pair: Pair) -> ContextManager[Returns]:
+    return contextlib.nullcontext(Returns())
 
 
 @dataclass
 class Run:
-    """One fault. figures, phases: seconds by name. lost: acknowledged messages."""
+    """One fault. figures, phases: seconds by name. lost: acknowledged messages.
+
+    listening: when the new node first accepted a connection for IMAP.
+    """
 
     figures: dict[str, float]
     phases: dict[str, float]
     lost: int
     timeline: list[str]
+    returns: Returns = field(default_factory=Returns)
+    listening: float = math.nan
 
 
-def measure(pairs: Sequence[Pair], runs: int, load: Load = contextlib.nullcontext
+def measure(pairs: Sequence[Pair], runs: int, load: Load = _no_load
             ) -> dict[tuple[str, str], list[Run]]:
     """Return the runs by fault and title of the pair. The other pair is idle during each."""
     results: dict[tuple[str, str], list[Run]] = {}
@@ -63,14 +81,14 @@ def measure(pairs: Sequence[Pair], runs: int, load: Load = contextlib.nullcontex
     return results
 
 
-def measure_fault(pair: Pair, fault: str, load: Load = contextlib.nullcontext) -> Run:
+def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
     """Measure one fault. The node that fails is the DC, which is the slower case."""
     lab, active = pair.lab, pair.wait_until_idle()
     if fault != SWITCHOVER and pair.coordinator() != active:
         pair.switch_over(active)
         active = pair.wait_until_idle()
     clients = Clients(lab, pair.site.account)
-    with load(pair), clients.running():
+    with load(pair) as returns, clients.running():
         wait_for("messages are delivered", lambda: len(clients.seen) > 5, TIMEOUT)
         begin = time.time()
         if fault == SWITCHOVER:
@@ -78,17 +96,21 @@ def measure_fault(pair: Pair, fault: str, load: Load = contextlib.nullcontext) -
         else:
             (lab.pull_plug if fault == PULLED_PLUG else lab.poweroff)(active)
         later = time.time()
-        while not clients.delivered_since(later) and time.time() < begin + LONGEST:
+        while not clients.delivered_since(later) and time.time() < later + LONGEST:
             time.sleep(0.5)
     happenings = record.since(lab, NODES, begin, other(active))
     if fault == PULLED_PLUG:
         lab.plug_in(active)
         lab.poweron(active)
     if not clients.delivered_since(later):
-        return Run(dict.fromkeys(FIGURES, math.inf), {}, _lost(pair, clients), [])
+        return Run(dict.fromkeys(FIGURES, math.inf), {}, _lost(pair, clients), [], returns)
     gap = clients.smtp_gap()
-    return Run(clients.figures(), phases(happenings, pair.disk, gap), _lost(pair, clients),
-               [f"{happening.when - gap.begin:6.2f} {happening.text}" for happening in happenings])
+    durations = phases(happenings, pair.disk, gap)
+    mounted = gap.end - durations["start"]
+    listening = min(moment for moment in clients.connected[143] if moment > mounted)
+    return Run(clients.figures(), durations, _lost(pair, clients),
+               [f"{happening.when - gap.begin:6.2f} {happening.text}" for happening in happenings],
+               returns, listening)
 
 
 def phases(happenings: Sequence[Happening], disk: str, gap: Gap) -> dict[str, float]:
