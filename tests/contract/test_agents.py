@@ -69,6 +69,8 @@ VALUES: Dict[str, Dict[str, str]] = {
                 "manual_node": "alice"},
     "address-command": {"ip": "192.0.2.10", "command": "/bin/true", "move_timeout": "60s",
                         "outside_test": "true"},
+    "clients": {"part": "wake", "directory": "/srv/cyrus", "addresses": "192.0.2.10",
+                "ports": "143,993", "rate": "50"},
     "site-mounts": {"kill_after": "2s"},
     "site-services": {"part": "jobs"},
 }
@@ -79,7 +81,7 @@ NEEDED: Dict[str, Tuple[str, ...]] = {"address-command": ("ip", "command"),
                                       "cyrus": ("ip", "instance_root"), "postfix": ("queue_dir",)}
 """Parameters without which an agent refuses to start."""
 
-WITHOUT_SOFTWARE = ("fencing-guard", "cyrus-storage")
+WITHOUT_SOFTWARE = ("fencing-guard", "cyrus-storage", "clients")
 """Agents that can start on a bare machine. tests/lab runs ocf-tester on the others."""
 
 IMAPD_CONF = """\

@@ -58,9 +58,16 @@ REPLICATED = {"replicated-cyrus": ("drbd/cyrus", "cyrus-shared-storage"),
               "replicated-bluemind": ("drbd/bluemind", "bluemind-shared-storage")}
 """The DRBD examples: the file, and the example that it extends."""
 
+SERVERS = {"bluemind": "bluemind_services", "cyrus": "cyrus_imapd", "dovecot": "dovecot_imapd",
+           "kopano": "kopano_services"}
+
+CLIENTS = {f"clients-{name}": (f"clients/{name}", f"{name}-shared-storage") for name in SERVERS}
+"""The examples that hold and wake clients: the file, and the example that it extends."""
+
 OVER = {"config-sync": ("bluemind-shared-storage/config-sync", "bluemind-shared-storage"),
         "split-leaves": ("kopano-shared-storage/split-leaves", "kopano-shared-storage"),
         "witness": ("fencing/witness", "dovecot-shared-storage"), **FOLLOWING, **REPLICATED,
+        **CLIENTS,
         **{name: (f"fencing/{name}", "kopano-shared-storage") for name in (*LEVELS, *WITHOUT_BMC)}}
 """All examples that extend another one: the file, and its base."""
 
@@ -72,12 +79,13 @@ FOLLOWERS = (("follows-2.0", "kopano_services", "kopano_config"),
 
 EVERY = (*FENCED, "manual-changeover", "split-leaves", "cyrus-shared-storage", *BUDDIES,
          "dovecot-shared-storage", "bluemind-shared-storage", "config-sync", *LEVELS,
-         *WITHOUT_BMC, *FOLLOWING, *REPLICATED, "witness")
+         *WITHOUT_BMC, *FOLLOWING, *REPLICATED, *CLIENTS, "witness")
 
 LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
                 "bluemind-shared-storage", "power-feeds", "second-path", "redfish", "virsh",
                 "proxmox", "vmware", "config-sync", "follows-2.0", "follows-kopano",
-                "replicated-bluemind", "witness")
+                "replicated-bluemind", "witness", "clients-bluemind", "clients-dovecot",
+                "clients-kopano")
 """Examples with the same kinds of commands and faults as another one; only `release` runs them."""
 
 
@@ -272,6 +280,8 @@ def complaints(loaded: Loaded, example: str) -> List[str]:
         expected.append("Blind faith: not fencing unseen nodes")     # intended in this example
     if example == "witness":        # the watchdog level is not a resource
         expected += ["resource watchdog does not exist", "'watchdog' do not exist"]
+    if example in CLIENTS:
+        expected.append(f"hold_with_address: resource {example.partition('-')[2]}_ip is grouped")
     # Colocated with the whole group, Postfix would accept no mail while the mail server is down.
     expected += [f"postfix_with_address: resource {server}_ip is grouped"
                  for server in ("cyrus", "dovecot") if server in example]
@@ -317,7 +327,8 @@ def test_unsuitable_storage_causes_a_failover(
         assert refused.placed("start", name) == "alice"
 
 
-@pytest.mark.parametrize("example", variants(name for name in EVERY if name != "manual-changeover"))
+@pytest.mark.parametrize("example", variants(
+    (name for name in EVERY if name != "manual-changeover"), slow=CLIENTS))
 @pytest.mark.parametrize("faults", [
     pytest.param([], id="one"), pytest.param(["--double"], id="two", marks=pytest.mark.release)])
 def test_faults_cause_no_lasting_outage_and_no_double_start(
@@ -474,6 +485,30 @@ def test_configuration_follows_the_mail_and_never_moves_it(
         dying = after.after
     lost = clusterplan.plan(machine, cib, "--node-fail", "bob")
     assert lost.placed("start", follower) == "alice"
+
+
+@pytest.mark.parametrize("example", variants(CLIENTS))
+def test_hold_and_wake_enclose_a_switchover(
+        machine: Sandbox, loaded: Examples, example: str) -> None:
+    group = example.partition("-")[2]
+    require_clients_in_order(machine, loaded[example], group, SERVERS[group])
+
+
+def require_clients_in_order(machine: Sandbox, cib: str, group: str, server: str) -> None:
+    """Assert the order of a switchover from bob, and that no failure of the agent stops mail."""
+    cib, hold, wake = running(machine, cib), f"{group}_clients_hold", f"{group}_clients_wake"
+    move = f'<rsc_location id="move" rsc="{group}" node="bob" score="-INFINITY"/></constraints>'
+    plan = clusterplan.plan(machine, cib.replace("</constraints>", move))
+    assert plan.in_order(f"{hold}_stop_0 bob", f"{server}_stop_0 bob")
+    assert plan.in_order(*(f"{name}_start_0 alice" for name in (hold, f"{group}_ip", server, wake)))
+    failures = [f"{hold}_monitor_300000@bob=1", f"{wake}_monitor_10000@bob=1"]
+    if not OF_OLD:
+        failures += [f"{hold}_start_0@bob=5", f"{wake}_start_0@bob=5"]
+    for failure in failures:
+        changed = clusterplan.plan(machine, cib, "--op-inject", failure).changed()
+        assert changed and all("_clients_" in change for change in changed), failure
+    restart = clusterplan.plan(machine, cib, "--op-inject", f"{server}_monitor_30000@bob=1")
+    assert f"{server} stop" in restart.changed() and f"{hold} stop" not in restart.changed()
 
 
 def test_split_leaves_gives_every_service_to_one_resource(loaded: Examples) -> None:

@@ -26,7 +26,8 @@ from mailha.site import addresses, backup, model, render, service
 from mailha.site.patch import SCHEMAS, Patch, validate
 from mailha.steps import drbd
 from mailha.steps.corosync import CommonNetwork, NetworkCard
-from test_examples import OF_OLD, load, machine_with_examples, ready, running
+from test_examples import (OF_OLD, load, machine_with_examples, ready, require_clients_in_order,
+                           running)
 
 PROVE_TIMEOUT = 300.0
 
@@ -165,6 +166,12 @@ def test_failed_companion_service_never_stops_the_mail_server(machine, server, m
                                                               and site.needs_database)
 
 
+@DISKS
+def test_hold_and_wake_enclose_a_switchover(machine, mirror):
+    cib = loaded(machine, "dovecot", mirror)
+    require_clients_in_order(machine, cib, "dovecot", "dovecot_imapd")
+
+
 def test_failed_services_monitor_does_not_restart_the_mail_server(machine):
     assert not stops_server(machine, running(machine, loaded(machine, "dovecot", "")),
                             "dovecot_imapd",
@@ -196,6 +203,17 @@ def test_conversion_of_an_earlier_pair_restarts_nothing(machine, server):
     assert not stops_server(machine, plan.after, site.server[-1].name, [
         *[f"{server}_site_services_monitor_10000@bob=1"] * 4,
         *[f"{server}_site_services_start_0@bob=1"] * (not OF_OLD)])
+
+
+@EARLIER
+def test_adding_hold_and_wake_restarts_nothing(machine, server):
+    site, cib = converted(machine, server)
+    patch = Patch(old=OF_OLD)
+    render.add_clients(patch, site)
+    plan = clusterplan.plan(machine, patched(machine, clusterplan.plan(machine, cib).after, patch))
+    assert plan.changed() == {f"{server}_clients_{part} start" for part in ("hold", "wake")}
+    assert clusterplan.plan(machine, plan.after, "--node-fail", "bob").in_order(
+        f"{site.server[-1].name}_start_0 alice", f"{server}_clients_wake_start_0 alice")
 
 
 @EARLIER

@@ -75,7 +75,7 @@ def test_unsupported_cluster_is_refused(members, words):
 
 def test_each_path_is_listed_once_at_its_usual_location(tmp_path):
     for path in ("disk/var/vmail", "disk/var/lib/retired", "disk/queue", "disk/lost+found", "whole",
-                 "etc/postfix", "opt/filter", "var/vmail/plugin"):
+                 "etc/postfix", "opt/filter", "var/vmail/plugin", "disk/.mailha-clients"):
         (tmp_path / path).mkdir(parents=True)
     site = Contents(files=["/etc/postfix/", "/opt/filter/", "/opt/gone", "/var/vmail/plugin"])
     points = {"/disk": "", "/whole": "", "/var/vmail": "/disk/var/vmail"}

@@ -18,7 +18,8 @@ DISK, ADDRESS, PASSWORD = "/dev/mapper/san0", "203.0.113.100", "password-of-the-
 MESSAGE, TEXT = "/var/vmail/anna/new/1", "Subject: before the setup\n"
 
 AGENTS = """heartbeat/Filesystem heartbeat/IPaddr2 pacemaker/ping mailha/config-sync mailha/dovecot
-mailha/fencing-guard mailha/postfix mailha/site-mounts mailha/site-services""".split()
+mailha/clients mailha/fencing-guard mailha/postfix mailha/site-mounts
+mailha/site-services""".split()
 
 SETUP = "setup --answers /root/answers"
 

@@ -87,7 +87,16 @@ def close_parent(pair):
     pair.alice.path(directory).parent.chmod(0o700)
 
 
+def remove_client_resources(pair, upgraded=("alice", "bob")):
+    for element in pair.cluster.cib.xpath("configuration/*/*[contains(@id, '_clients_')]"):
+        element.getparent().remove(element)
+    pair.cluster.place()
+    for name in upgraded:
+        pair.machines[name].write("/usr/lib/ocf/resource.d/mailha/clients", "", 0o755)
+
+
 CHANGES = [
+    ("clients", remove_client_resources),
     ("site-readable", close_parent),
     ("site-setting", lambda pair: pair.alice.write(MAIN_CF, "biff = no\n")),
     ("site-unguarded", lambda pair: pair.alice.files.remove(guards.path_of("redis.service"))),
@@ -112,6 +121,13 @@ def test_difference_is_reported_and_repaired(pair, name, change):
     assert pair.run(SETUP, on="bob").code == 0, pair.result
     assert finding_names(pair) <= before and "CompleteSiteList" not in pair.applied
     assert pair.alice.read(RELAY).startswith("# edited") and pair.cluster.active == "alice"
+
+
+def test_client_resources_wait_until_both_nodes_have_the_agent(pair):
+    remove_client_resources(pair, upgraded=["alice"])
+    result = pair.run(SETUP)
+    assert result.code == 0 and "upgrade mailha there" in " ".join(result.out.split())
+    assert "clients" in finding_names(pair)
 
 
 def test_resumed_setup_repairs_too(pair):

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from typing import Any, Callable
 
 AGENT_MODULES = {"address-command": "mailha.site.address_agent",
+                 "clients": "mailha.services.clients.agent",
                  "config-sync": "mailha.sync.agent",
                  "cyrus-storage": "mailha.products.cyrus.storage_agent",
                  "fencing-guard": "mailha.cluster.guard", "site-mounts": "mailha.site.mounts_agent",

@@ -163,6 +163,20 @@ class Words(Type):
         return tuple(words)
 
 
+class ListOf(Type):
+    """A list of values of one type, separated by spaces or commas."""
+
+    absent: tuple[Any, ...] = ()
+
+    def __init__(self, item: Type) -> None:
+        self._item = item
+        self.expected = f"a list in which each item is {item.expected}"
+
+    def parse(self, text: str) -> tuple[Any, ...]:
+        """Return the values in the order given. Raises Invalid."""
+        return tuple(map(self._item.parse, Words().parse(text)))
+
+
 class Release(Type):
     """A software release such as 4.9 or 5.1.2, or "auto".
 

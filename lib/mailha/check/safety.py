@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 import mailha
-from mailha.check import (addresses, cluster, config_sync, disks, fencing, firewalld, flow,
+from mailha.check import (addresses, clients, cluster, config_sync, disks, fencing, firewalld, flow,
                           mailboxes, nodes, ports, power, reach, reboot, routed, selinux, services,
                           space, watchdog)
 from mailha.check.cluster import Situation
@@ -255,6 +255,7 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                                                for node, facts in situation.facts.items()}),
                        *power.find_problems(situation.power, situation.here, situation.status),
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
+                       *clients.find_problems(situation.cib),
                        *mailboxes.find_problems({node: facts.mailboxes
                                                  for node, facts in situation.facts.items()})]
     report.findings = nodes.without_newer_accounts(report.findings, situation.facts)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from mailha.cluster.cib import Cib, all_resources
 
 _AGENTS_WITHOUT_MAIL_SERVER = ("fencing-guard", "config-sync", "mariadb", "postfix", "site-mounts",
-                               "address-command")
+                               "address-command", "clients")
 """The mailha agents that can also run in a cluster without a mail server."""
 
 

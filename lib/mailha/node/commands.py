@@ -193,6 +193,20 @@ class Children:
         raise ChildFailed(f"{name} {describe_exit(code or 0)} without a result", command=[name],
                           exit_code=code)
 
+    def detach(self, function: Callable[[], None], *, timeout: float) -> None:
+        """Run function() in a forked child that outlives this process, until the timeout.
+
+        The child has no output, and its failure is not reported. Raises OSError.
+        """
+        def run_function() -> bytes:
+            os.chdir("/")
+            function()
+            return b""
+
+        with open(os.devnull, "wb") as nowhere:
+            if os.fork() == 0:
+                _run_in_child(run_function, nowhere.fileno(), timeout)
+
     def spawn_detached(self, argv: Sequence[str], *, environment: Mapping[str, str],
                        output: str | None = None) -> int:
         """Start a daemon in a new session, with exactly the given environment, and return its pid.

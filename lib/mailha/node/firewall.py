@@ -45,8 +45,8 @@ _ROUTER = {4: "169.254.0.1", 6: "fe80::1"}
 _LINK = "address 02:00:00:00:00:01 arp off up"
 """Both ends have one MAC address, so they need no neighbor discovery, which rules could block."""
 
-_BAN_TABLES = ("f2b-", "crowdsec")
-"""These tables close no port, and can be very large."""
+_IGNORED_TABLES = ("f2b-", "crowdsec", "mailha_hold_")
+"""These tables close no port: lists of bans, which can be very large, and a switchover's hold."""
 
 
 class Rules(NamedTuple):
@@ -102,7 +102,7 @@ def read(machine: Machine) -> list[Rules]:
         parts.insert(0, Rules(["ipset", "restore"], output("ipset", "save")))
     native = ""
     for family, name in re.findall(r"(?m)^table (\w+) (\S+)", output("nft", "list", "tables")):
-        if not name.startswith(_BAN_TABLES):
+        if not name.startswith(_IGNORED_TABLES):
             table = output("nft", "--stateless", "list", "table", family, name)
             for chain in iptables_chains.get((family, name), ()):
                 table = re.sub(rf"(?ms)^\tchain {re.escape(chain)} {{.*?^\t}}\n", "", table)

@@ -28,7 +28,7 @@ STATELESS = (
     "openstack-info", "gcp-pd-move", "dnsupdate",
     # agents that monitor the node or send notifications
     "ping", "pingd", "ethmonitor", "ClusterMon", "MailTo", "SysInfo", "Health*", "NodeUtilization",
-    "fencing-guard", "cyrus-storage", "config-sync",
+    "fencing-guard", "cyrus-storage", "config-sync", "clients",
     # servers without data of their own
     *FRONT_ENDS, "ldirectord", "keepalived*", "conntrackd*", "named*", "bind9*", "ntp*", "chrony*",
     # for tests

@@ -26,6 +26,7 @@ grace_period         how long a fault has lasted, across monitors
 managers             what runs the processes: systemd or the agent
 synchronous          synchronous writes for mail servers that do not call fsync
 contents             what moves with the mail in a pair built by `mailha setup`
+clients/             ocf:mailha:clients, which holds and wakes mail programs
 flush_request        requesting a flush of Postfix's queue after a start
 updating             tolerating services that are down during a package update
 """

@@ -21,6 +21,7 @@ from mailha.products.catalog import mail_servers
 from mailha.products.database_servers import PACEMAKER
 from mailha.products.dumps import DUMPS, dump_script, kind_of
 from mailha.services import contents
+from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
 from mailha.site import addresses
 from mailha.site.model import STORAGE, SYNC
@@ -40,7 +41,7 @@ CONFIGURATION = ("/etc", "/usr/local")
 
 QUERY_TIMEOUT = 30.0
 
-_NON_SERVICE_AGENTS = (FILESYSTEM, MOUNTS_AGENT, STORAGE, SYNC)
+_NON_SERVICE_AGENTS = (FILESYSTEM, MOUNTS_AGENT, STORAGE, SYNC, CLIENTS_AGENT)
 
 _TIME_FORMAT = "%Y-%m-%d %H:%M:%SZ"
 
@@ -167,7 +168,8 @@ def data(machine: Machine, points: dict[str, str]) -> list[str]:
             yield path
         elif path not in sources:
             for name in sorted(set(machine.files.names(path)) - {"lost+found"}):
-                yield from without_sources(f"{path}/{name}")
+                if LIST_NAME not in name:       # the list of clients, or its temporary file
+                    yield from without_sources(f"{path}/{name}")
 
     # A mount below another one is named too, for programs that stay on one file system.
     return sorted(path for point, source in points.items()

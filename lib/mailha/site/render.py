@@ -7,6 +7,7 @@ It matches the configurations in examples/, which give the reason for each value
 from __future__ import annotations
 
 from mailha.products.product import Primitive, Volume, operations
+from mailha.services.clients import CLIENTS_AGENT, HOLD, WAKE
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
 from mailha.site import mounts_agent, render_fencing, services_agent
 from mailha.site.docker import engine
@@ -125,6 +126,7 @@ def new_pair(site: Site, *, old: bool) -> Patch:
     if site.mirror:
         _add_mirror(patch, group, site.mirror)
     _add_sync(patch, site)
+    add_clients(patch, site)
     if site.gateway:
         _add_ping(patch, group, site.gateway)
     if site.recipient:
@@ -210,6 +212,28 @@ def add_database(patch: Patch, site: Site) -> None:
     for address in site.addresses:
         if address.ip in bound:
             patch.order(address.name, site.database.name)
+
+
+def add_clients(patch: Patch, site: Site) -> None:
+    """Add the resources that hold and wake clients. No service depends on them."""
+    hold, wake = (f"{site.contents.group}_clients_{name}" for name in (HOLD, WAKE))
+    for name, interval, parameters in (
+        (hold, "300s", {"part": HOLD}),
+        (wake, "10s", {"part": WAKE, "directory": site.volumes[0].place}),
+    ):
+        actions = ["start timeout=40s", "stop timeout=40s on-fail=ignore"]
+        actions.append(f"monitor interval={interval} timeout=40s")
+        patch.companion(Primitive(name, CLIENTS_AGENT, actions, parameters))
+    # The hold is the first to start, and also the first to stop.
+    patch.colocate(hold, site.address.name)
+    patch.order(hold, site.address.name, "Optional", symmetrical="false")
+    stops = {"first_action": "stop", "then_action": "stop", "symmetrical": "false"}
+    for resource in filter(None, [site.server[-1], site.mta]):
+        patch.order(hold, resource.name, "Optional", **stops)
+    patch.follow(wake, site.server[-1].name)
+    if site.mta:
+        # The logins would take the CPU from the MTA's start.
+        patch.order(site.mta.name, wake, "Optional", symmetrical="false")
 
 
 def first_start(patch: Patch, site: Site, until: str) -> None:

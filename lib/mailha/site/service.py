@@ -11,6 +11,7 @@ from mailha.cluster.disks import filesystems
 from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
+from mailha.services.clients import CLIENTS_AGENT
 from mailha.site.addresses import ip_of, is_address, is_probed
 from mailha.site.model import is_mta
 
@@ -67,10 +68,12 @@ class MailService(NamedTuple):
     def since(self, status: Status) -> float | None:
         """Return when the service started on the active node. A cleanup erases that time."""
         node = self.node(status) or ""
+        # The hold for the clients starts while the other node is still serving.
+        members = [member for member in self.members if member.agent != CLIENTS_AGENT]
         return min(
             (
                 status.started[member.identifier, node]
-                for member in self.members
+                for member in members
                 if (member.identifier, node) in status.started
             ),
             default=None,

@@ -21,6 +21,7 @@ from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness
 from mailha.flow.result import CRITICAL, OK, STATES, UNKNOWN, WARNING, ProbeResult, duration
 from mailha.node.space import Space
+from mailha.services.clients import CLIENTS_AGENT
 from mailha.site.history import Failover
 from mailha.site.model import ALERT_PROGRAM, SYNC
 from mailha.site.service import MailService
@@ -50,10 +51,10 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
     """Return the line that shows where the mail server is running, and since when."""
     node, since = service.node(situation.status), service.since(situation.status)
     part = MailPart(server=service.title, node=node, address=service.address, since=since)
-    # Users do not notice a restart of config-sync, which follows each cleanup of the mail server.
+    # Users do not notice a restart of these two, which follows each cleanup of the mail server.
     changing = [member.identifier for member in service.members
                 if member.identifier in situation.status.changing
-                and not (node and member.agent == SYNC)]
+                and not (node and member.agent in (SYNC, CLIENTS_AGENT))]
     if changing:
         part.text = f"Pacemaker is starting or stopping {join_names(changing)}"
     elif node:

@@ -21,6 +21,7 @@ from mailha.steps.switchover import SwitchOverTo
 DISK = "ocf:heartbeat:Filesystem"
 OMITTED_AGENTS = (
     "ocf:mailha:address-command",
+    "ocf:mailha:clients",
     "ocf:mailha:fencing-guard",
     "ocf:mailha:cyrus-storage",
     "ocf:mailha:config-sync",

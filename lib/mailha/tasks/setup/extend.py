@@ -26,6 +26,7 @@ from mailha.tasks import unfinished
 from mailha.tasks.extension import Extension
 from mailha.tasks.setup.steps import adoption, continuity, postfix, returning
 from mailha.tasks.setup.steps.adoption import Adoption
+from mailha.tasks.setup.steps.clients import AddClientResources
 
 
 def steps(extension: Extension, repairs: Sequence[Step] = ()) -> list[Step]:
@@ -94,6 +95,8 @@ def _additions(extension: Extension, repairs: Sequence[Step]) -> list[Step]:
     ]
     result += [local_mail.SetRelayOrigin(node, active) for node in pair.nodes]
     result += repairs
+    if extension.converts:
+        result.append(AddClientResources(pair))
     result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
     if extension.converts or unfinished.read(pair.nodes, unfinished.CONVERSION):
         result.append(adoption.SwitchoverTest(pair))

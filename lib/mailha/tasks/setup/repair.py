@@ -14,6 +14,7 @@ from mailha.services.contents import PARTS
 from mailha.site.model import Pair
 from mailha.steps import cluster, config_sync, corosync, local_mail, units, users
 from mailha.steps.step import Step
+from mailha.tasks.setup.steps.clients import AddClientResources
 from mailha.tasks.setup.steps.private_data import CloseParents
 from mailha.tasks.setup.steps.program_settings import RestoreSettings
 
@@ -73,6 +74,7 @@ REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
     catalog.SITE_SETTING_OF_NODE: _settings,
     catalog.LOCAL_RELAY: _relay,
     catalog.SITE_READABLE: lambda pair, node: [CloseParents(pair)],
+    catalog.CLIENTS: lambda pair, node: [AddClientResources(pair)],
 }
 """The steps for each other finding, in their order. They get the node that the finding names."""
 

@@ -21,6 +21,7 @@ from mailha.pair.paths import TESTED_DEVICES
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.services import contents, guards
+from mailha.services.clients import LIST_NAME
 from mailha.services.contents import SINGLE_UNIT
 from mailha.site import watch_settings
 from mailha.site.devices import remove_secrets
@@ -332,6 +333,7 @@ class StartSite(Step):
                 f"the mail service is down: {SINGLE_UNIT} failed on {self.node.name}",
                 remedy=f"'{SCRIPT} start' there shows why; then run 'mailha setup --undo' again",
             )
+        self.node.remove(*(f"{place}/{LIST_NAME}" for place in single.places))
         failed = units.start(self.node, single.units)
         if not wait_until(LISTEN_TIMEOUT, lambda: not self._closed_ports()):
             raise errors.Failed(

@@ -1,0 +1,40 @@
+#!/bin/sh
+# The clients of Cyrus get through a failover or a switchover, for pcs.
+# SPDX-License-Identifier: GPL-2.0-or-later
+#
+# Run it after cluster.pcs.sh of cyrus-shared-storage, in the same way. The same configuration
+# for crmsh is cyrus.crm, which explains the values.
+set -eu
+
+# Run pcs on the file of -f, or on the running cluster.
+case $#:${1-} in
+    0:) cluster() { pcs "$@"; } ;;
+    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
+esac
+
+cluster resource create --no-default-ops cyrus_clients_hold ocf:mailha:clients \
+    part=hold addresses=203.0.113.100 \
+    op start interval=0s timeout=40s stop interval=0s timeout=40s on-fail=ignore \
+       monitor interval=300s timeout=40s \
+    meta critical=false migration-threshold=INFINITY failure-timeout=2min
+cluster constraint colocation add cyrus_clients_hold with cyrus_ip INFINITY \
+    id=hold_with_address
+cluster constraint order start cyrus_clients_hold then start cyrus_ip \
+    kind=Optional symmetrical=false id=hold_before_address
+cluster constraint order stop cyrus_clients_hold then stop cyrus_imapd \
+    kind=Optional symmetrical=false id=hold_before_cyrus
+cluster constraint order stop cyrus_clients_hold then stop postfix \
+    kind=Optional symmetrical=false id=hold_before_postfix
+
+cluster resource create --no-default-ops cyrus_clients_wake ocf:mailha:clients \
+    part=wake addresses=203.0.113.100 directory=/var/spool/cyrus \
+    op start interval=0s timeout=40s stop interval=0s timeout=40s on-fail=ignore \
+       monitor interval=10s timeout=40s \
+    meta critical=false migration-threshold=INFINITY failure-timeout=2min
+cluster constraint colocation add cyrus_clients_wake with cyrus INFINITY \
+    id=wake_with_cyrus
+cluster constraint order start cyrus then start cyrus_clients_wake kind=Mandatory \
+    id=wake_after_cyrus
+cluster constraint order start postfix then start cyrus_clients_wake \
+    kind=Optional symmetrical=false id=wake_after_postfix
