@@ -16,6 +16,7 @@ from docker_site import (
     source_of_outgoing_mail,
 )
 from journeys import healthy, succeed
+from mail_programs import wait_until_listed
 from mailserver.sites import PASSWORD
 from mailserver.suites import CLUB, CLUB_DIRECTORY, IMAGE_FILE
 from mirrored import task
@@ -73,8 +74,12 @@ def test_standby_has_the_same_docker_and_cannot_start_it(lab):
 
 def test_power_cut_leaves_a_new_image_and_the_mailboxes_usable(lab, traffic):
     sh(lab, "alice", f"echo 2 >/new; tar -rf {IMAGE_FILE} /new; docker import {IMAGE_FILE} suite:2")
+    waiting = lab.connect(ADDRESS, 143, 120)
+    wait_until_listed(lab, "alice", waiting.getsockname()[1])
     lab.poweroff("alice")
     wait_for_site(lab, "bob")
+    with waiting, pytest.raises(ConnectionResetError):
+        waiting.makefile().read()
     traffic.flows("after the power cut")
     assert sh(lab, "bob", "docker run --rm --cap-drop ALL suite:2 cat /new") == "2"
     assert log_in(lab, ANNA, PASSWORD).select("INBOX")[0] == "OK"

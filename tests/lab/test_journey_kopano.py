@@ -91,6 +91,8 @@ def test_power_cut_after_commit_loses_nothing(lab):
 
 def test_setup_creates_a_working_pair(lab, serves_as_before):
     result = answer(lab)
+    if "keeps trying" in " ".join((result.stdout + result.stderr).split()):
+        result = answer(lab)  # the migration has only now noticed bob's silent power cut
     assert result.returncode == 0 and "Kopano is running in the cluster, on bob" in result.stdout
     log_in(lab, USERS[0].login, USERS[0].password).logout()
     check_result = check(lab, "alice")

@@ -179,6 +179,14 @@ def test_update_installs_this_release_on_the_active_node(lab, traffic):
     require_finished(lab)
 
 
+def test_only_setup_adds_the_resources_for_clients_and_restarts_nothing(lab):
+    before = sh(lab, "alice", MAIL)
+    assert "[clients]" in check(lab, "alice").stdout
+    assert set_up_unattended(lab).returncode == 0
+    assert sh(lab, "alice", "crm_mon -1 | grep -c 'mailha:clients.*Started alice'") == "2"
+    assert sh(lab, "alice", MAIL) == before
+
+
 def test_original_answers_change_nothing(lab):
     before = sh(lab, "alice", f"{MAIL}; {STATE}")
     assert set_up_unattended(lab).returncode == 0

@@ -5,16 +5,26 @@ import pytest
 
 from bare_machines import set_up_unattended
 from journeys import healthy, messages_to, switch_over
-from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
+from mail_programs import fetchmail, reconnecting_client, send_to, wait_until_listed
+from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, SHOP
 from twonode.chassislog import IPMI
+from waiting import wait_for
 from whole_sites import sh, site, words
 
-ANNA = "anna@shop.example"
+ANNA, BERT = "anna@shop.example", "bert@shop.example"
+
+WITH_BERT = f"""{SHOP}
+sed -i 'p; s/anna/bert/g' /etc/dovecot/users /etc/postfix/mailboxes
+systemctl reload dovecot postfix@-
+"""
+"""bert gets no mail before the power cut, so his client only waits."""
 
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("js", FOR_TOWN, SHOP) as lab:
+    with site("js", FOR_TOWN, WITH_BERT) as lab:
+        for node in lab.plan.nodes:
+            sh(lab, node, f"{INSTALL} nftables")
         yield lab
 
 
@@ -29,14 +39,20 @@ def test_setup_pairs_the_server_with_an_empty_machine(lab):
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in words(result)
 
 
-def test_standby_fences_and_takes_over_after_a_power_cut(lab, traffic):
-    traffic.cut_power(lab, "alice")
+def test_standby_fences_and_takes_over_after_a_power_cut(lab, traffic, tmp_path):
+    with fetchmail(lab, BERT, tmp_path) as fetched:
+        wait_until_listed(lab, "alice", 143)
+        traffic.cut_power(lab, "alice")
+        message_id = send_to(lab, BERT)
+        wait_for("the message in the waiting client", lambda: message_id in fetched(), timeout=30)
     assert (IPMI, "power on") in [(entry.who, entry.what) for entry in lab.chassis_log("alice")]
 
 
 def test_switchover_returns_the_site_to_the_fenced_node(lab, traffic):
     node = healthy(lab)
-    switch_over(lab, traffic, node)
+    with reconnecting_client(lab) as next_banner:
+        switch_over(lab, traffic, node)
+        assert next_banner().startswith(b"* OK")
     journal = sh(lab, node, "journalctl --sync; journalctl -t mailha-task -o cat").splitlines()
     assert journal.count(f"{node}: switch over to alice") == 1
     assert "'mailha switchover alice' is done" in journal
