@@ -24,6 +24,9 @@ TIMEOUT = 600.0
 FIRMWARE = 12.0
 """Seconds until a fenced node boots. It must not take the CPU from the failover."""
 
+REPAIR_PORTBLOCK = "sed -i '/DROP${w}/s/${1}/[tcp6]*/' /usr/lib/ocf/resource.d/heartbeat/portblock"
+"""Debian 12's iptables lists TCP as "6". The agent then misses its own rule, and never unblocks."""
+
 
 class NotMeasured(Exception):
     """The run cannot be measured, because it was not a regular failover."""
@@ -175,7 +178,7 @@ class ByHand(Pair):
         """Block the ports before the address starts; unblock and tickle them after the services."""
         self.title = "by hand, portblock"
         for node in NODES:
-            sh(self.lab, node, f"{INSTALL} iptables")
+            sh(self.lab, node, f"{INSTALL} iptables; {REPAIR_PORTBLOCK}")
         sh(self.lab, self.wait_until_idle(), "mkdir /srv/mail/tickle")
         agent = f"ocf:heartbeat:portblock params protocol=tcp portno=25,143 ip={ADDRESS}"
         services = " ".join(unit.rstrip("@-") for unit in self.site.units)
