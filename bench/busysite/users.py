@@ -112,7 +112,7 @@ def table(results: Results) -> str:
     for (fault, pair), runs in results.items():
         for run in runs:
             delays, times = _delays(run), ["", ""]
-            if delays:
+            if delays and run.phases:
                 times = [f"{statistics.median(delays):.1f}", f"{max(delays):.1f}"]
             rows.append((fault, pair, str(len(delays)), *times, str(len(run.returns.with_error))))
     heads = ("fault", "pair", "programs back", "median s", "last s", "saw an error")
