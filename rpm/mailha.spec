@@ -26,6 +26,7 @@ BuildRequires:  python3 >= 3.9
 BuildRequires:  openssl
 BuildRequires:  python3-cryptography
 BuildRequires:  python3-hypothesis
+BuildRequires:  python3-lxml
 BuildRequires:  python3-pytest
 %endif
 Requires:       %{name}-common = %{version}-%{release}
@@ -81,7 +82,7 @@ Requires:       pacemaker-cli
 Requires:       procps
 Requires:       resource-agents
 Requires:       rsync
-Suggests:       nftables
+Recommends:     nftables
 
 %description -n resource-agents-%{name}
 OCF resource agents for BlueMind, Kopano, Cyrus, Dovecot, Postfix and MariaDB,

@@ -50,7 +50,7 @@ BUILD = "cd /usr/src/mailha && DEB_BUILD_OPTIONS=nocheck dpkg-buildpackage -d -u
 NAMES = ("mailha-common", "fence-agents-mailha", "resource-agents-mailha", "mailha")
 """The packages in the order of their installation. Up to 1.2, there was only the last one."""
 
-INSTALL = ["dpkg", "--force-unsafe-io", "--path-include=/usr/share/*", "--auto-deconfigure",
+INSTALL = ["dpkg", "--force-unsafe-io", "--path-include=/usr/share/*",
            f"--ignore-depends={','.join(NAMES[:-1])}", "--install"]
 """The command that installs packages; append the paths of parts(). It ignores their Pre-Depends, so
 that one call is enough. The image excludes documents and manual pages, but this command installs

@@ -98,8 +98,10 @@ def test_no_monitor_fails_while_apt_splits_the_single_package(machine):
     files = release(machine, 7)
     assert shell(machine, f"dpkg -i {files[-1]}", check=False).returncode != 0
     assert version(machine) == "1.2.0"
+    install = f"apt-get --yes install {' '.join(reversed(files))}"
+    shell(machine, f"{install} --simulate")  # as 'mailha update' does
     with monitored(machine):
-        shell(machine, f"apt-get --yes install {' '.join(reversed(files))}")
+        shell(machine, install)
     assert version(machine) == "7.0"
 
 
@@ -119,3 +121,11 @@ def test_way_back_to_the_single_package_keeps_the_state(machine):
     shell(machine, "apt-get --yes install /usr/src/mailha_1.2.0_all.deb")
     shell(machine, "\n".join(["dpkg --purge mailha-common; ls /etc/mailha/sync/key", *CALLS]))
     assert version(machine) == "1.2.0"
+
+
+def test_upgrade_that_stops_after_one_package_is_harmless_and_can_be_finished(machine):
+    shell(machine, "\n".join(["dpkg -i /usr/src/mailha-common_8.0_all.deb", *CALLS]))
+    assert "finish the upgrade" in shell(machine, "dpkg -r mailha-common", check=False).stderr
+    assert version(machine) == "1.2.0"
+    shell(machine, "apt-get --yes install /usr/src/*_8.0_all.deb")
+    assert version(machine) == "8.0"
