@@ -55,6 +55,20 @@ def test_ocf_tester_passes(node):
     assert output.endswith(f"{AGENT} passed all tests\n") and "* rc=" not in output
 
 
+REDIS = """#!/usr/bin/python3 -IS
+import sys
+sys.path.insert(0, "/usr/lib/ocf/lib")
+from mailha.validation import run
+run("redis", description="Redis", package="redis-server", unit="redis-server.service",
+    program="/usr/bin/redis-server", port=6379, data_dir="/var/lib/ldap")
+"""
+
+
+def test_program_that_is_a_link_is_called_by_its_own_name(node):
+    node.path(AGENT).write_text(REDIS)
+    assert [call(node, action).returncode for action in ("start", "monitor", "stop")] == [0, 0, 0]
+
+
 def test_running_daemon_answers_and_prevents_the_removal_of_mailha(node):
     sh(node, TEST.splitlines()[0])
     assert call(node, "start").returncode == 0

@@ -154,8 +154,9 @@ class DirectManager:
         except errors.MailhaError:
             # A full log disk must not keep the mail service from starting.
             output = None
+        command = [service.link or service.program, *service.arguments]
         pid = self._machine.children.spawn_detached(
-            [service.program, *service.arguments], environment=self._environment, output=output)
+            command, environment=self._environment, output=output)
         process = self._machine.processes.read(pid)
         if process is not None:
             self._processes[service.name] = (pid, process.start_time)

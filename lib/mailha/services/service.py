@@ -121,6 +121,8 @@ class Service(NamedTuple):
 
     program: str = ""
     """The path of its executable. If this is "", only the unit identifies its processes."""
+    link: str = ""
+    """The path by which it is called without a unit, if that is a link to `program`."""
     arguments: Sequence[str] = ()
     """The arguments of the program when it runs without a unit."""
     configuration: str = ""

@@ -47,6 +47,7 @@ class Daemon(NamedTuple):
             self.unit,
             touches_data=True,
             program=os.path.realpath(self.program),  # as the kernel reports it
+            link=self.program,  # redis-server, for one, chooses its mode by this name
             listens=[Listening("connect", ANY_ADDRESS, call.parameters["port"])],
         )
 
