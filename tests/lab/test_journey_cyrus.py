@@ -159,6 +159,7 @@ def findings_in_status(lab, node):
             if finding["level"] != "note"}
 
 
+@pytest.mark.release
 def test_config_sync_heals_after_roots_password_is_renewed(lab):
     node = healthy(lab)
     standby = other(lab, node)
@@ -250,6 +251,7 @@ def test_switchover_moves_cyrus_and_its_storage(lab, traffic):
     assert task(lab, node, "storage").returncode == 1
 
 
+@pytest.mark.release
 def test_mail_is_not_reported_as_down_just_after_a_cleanup(lab):
     node = healthy(lab)
     status = sh(lab, node, f"crm_resource --refresh --force -r {RESOURCE}; mailha status || :")

@@ -45,6 +45,7 @@ def set_live_restore(lab, node, value):
     wait_for("the reload", lambda: f"Live Restore Enabled: {value}" in sh(lab, node, "docker info"))
 
 
+@pytest.mark.release
 def test_live_restore_is_refused_before_any_change(lab):
     set_live_restore(lab, "alice", "true")
     assert "remove 'live-restore' from /etc/docker/daemon.json" in set_up(lab)
@@ -112,6 +113,7 @@ def test_ipv6_client_cannot_pass_through_dockers_proxy(lab):
     assert reply_to_relaying(lab) == RELAY_DENIED
 
 
+@pytest.mark.release
 def test_stopped_container_is_named_and_restarted_alone(lab, traffic):
     node = healthy(lab)
     started = "docker inspect --format '{{.State.StartedAt}}' club-dovecot"
@@ -152,6 +154,7 @@ def test_backup_needs_stopped_containers(lab, traffic):
     traffic.flows("after the backup")
 
 
+@pytest.mark.release
 def test_undo_leaves_one_server_that_sends_from_the_same_address(lab, traffic):
     assert "Docker is running on alice alone" in succeed(lab, "alice", "setup", "--undo", "--yes")
     traffic.flows("without the cluster")

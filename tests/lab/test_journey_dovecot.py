@@ -166,6 +166,7 @@ def test_sync_keeps_a_file_that_it_overwrites_on_the_standby(lab, node):
     assert re.search(r"\d", succeed(lab, standby, "sync", "accept-generation"))
 
 
+@pytest.mark.release
 def test_dry_run_and_answer_no_change_nothing(lab, node):
     assert "[open]" in task(lab, node, "switchover", "--dry-run").stdout
     assert task(lab, node, "switchover", answer="n\n").returncode == 1
@@ -359,6 +360,7 @@ def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     assert mebibytes(lab, standby) == before + 160
 
 
+@pytest.mark.release
 def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node, repository):
     """The fencing of an earlier stage suspends the grace period; test_update counts the alerts."""
     before, started = boots(lab), starts(lab)

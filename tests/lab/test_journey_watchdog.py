@@ -137,6 +137,7 @@ def set_move_timeout(lab, seconds):
     sh(lab, "alice", "crm_resource --wait")
 
 
+@pytest.mark.release
 def test_switchover_goes_back_if_the_provider_is_dead(lab, traffic, provider):
     set_move_timeout(lab, 10)
     begin, node = time.time(), healthy(lab)
@@ -150,6 +151,7 @@ def test_switchover_goes_back_if_the_provider_is_dead(lab, traffic, provider):
     assert not succeeds(lab, standby, "pgrep -x curl")
 
 
+@pytest.mark.release
 def test_dead_provider_is_critical_and_fences_no_node(lab, traffic, provider):
     begin, node = time.time(), active(lab)
     standby, servers = other(lab, node), sh(lab, node, SERVERS)
