@@ -299,6 +299,9 @@ class FakeChildren:
             raise ChildFailed(f"{type(error).__name__}: {error}", command=[name], exit_code=1,
                               errno=getattr(error, "errno", None) or 0) from None
 
+    def detach(self, function: Callable[[], None], *, timeout: float) -> None:
+        raise AssertionError("the fake machine has no background; use tests/contract")
+
     def spawn_detached(self, argv: Sequence[str], *, environment: Mapping[str, str],
                        output: Optional[str] = None) -> int:
         self.spawned.append((list(argv), dict(environment), output))

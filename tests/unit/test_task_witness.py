@@ -48,6 +48,12 @@ def test_witness_is_completed_after_an_interruption_at_each_command():
     assert code == 0 and position > 5
 
 
+def test_certificate_keeps_the_carriage_returns_that_certutil_writes(monkeypatch):
+    monkeypatch.setattr(plan, "serve", lambda *_: "MIID\r\nAQAB")
+    pair, _ = three_machines()
+    assert pair.run("witness --serve mail", on="carol").out == "MIID\r\nAQAB\n"
+
+
 def test_removal_revokes_the_key_and_frees_the_name():
     pair, carol = three_machines()
     prepare(pair)

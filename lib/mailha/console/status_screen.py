@@ -18,4 +18,4 @@ def show(terminal: Terminal, report: StatusReport, *, everything: bool = False) 
     """
     for line in text.lines(report, lambda state, words: terminal.paint(_COLOURS[state], words),
                            tests=everything, reasons=everything):
-        terminal.painted_line(line)
+        terminal.raw_line(line)

@@ -96,8 +96,8 @@ class Terminal:
         if self.is_logged:
             journal.log(text)
 
-    def painted_line(self, text: str) -> None:
-        """Like line(), but keep the colours of paint(). The caller has escaped the rest."""
+    def raw_line(self, text: str) -> None:
+        """Like line(), but escape nothing: for painted text, and for data that a program reads."""
         self._print([text], is_escaped=True)
         if self.is_logged:
             journal.log(text)
