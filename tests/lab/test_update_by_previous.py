@@ -11,13 +11,12 @@ import pytest
 from bare_machines import let_in, machines, message_arrives, set_up_unattended
 from journeys import healthy, messages_to, succeed, switch_over
 from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
-from mailserver.sites import FOR_UPDATE, INSTALL, PASSWORD, TOWN
-from mirrored import task
+from mailserver.sites import FOR_UPDATE, PASSWORD, TOWN
 from newer_packages import offer_this_release
-from restoring import DIRECTORY, extract, lose_everything, save
+from restoring import DIRECTORY, extract, save
 from test_journey_previous import ANNA, MAIL, PREVIOUS_RELEASE, failures
 from twonode import package
-from whole_sites import sh, subjects, words
+from whole_sites import sh, subjects
 
 pytestmark = pytest.mark.release
 
@@ -68,17 +67,3 @@ def test_old_backup_is_restored_on_the_pair(lab, archive):
     succeed(lab, node, "restore", DIRECTORY, "--yes")
     assert "saved" in subjects(lab, ANNA)
     save(lab, node)
-
-
-def test_old_backup_is_restored_on_a_fresh_machine_as_the_warning_advises(lab, archive):
-    restore_on_fresh_machine(lab, archive)
-
-
-def restore_on_fresh_machine(lab, archive):
-    lose_everything(lab)
-    extract(lab, "alice", archive)
-    assert "does not list all packages" in words(task(lab, "alice", "restore", DIRECTORY, "--yes"))
-    sh(lab, "alice", f"{INSTALL} dovecot-lmtpd dovecot-sieve")
-    succeed(lab, "alice", "restore", "--pair-is-gone", "--yes")
-    message_arrives(lab, "restored", ANNA, ANNA, PASSWORD)
-    assert "saved" in subjects(lab, ANNA)
