@@ -58,7 +58,7 @@ def send(connection: ClientConnection) -> None:
     """Send the packets for one connection. A client without a route is left out."""
     family = socket.AF_INET6 if ":" in connection.address else socket.AF_INET
     for flags in _PACKETS:
-        # A shared socket would fill up with the packets for neighbours that are switched off.
+        # A shared socket would fill up with the packets for local hosts that are switched off.
         with (
             contextlib.suppress(OSError),
             socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_TCP) as raw,
