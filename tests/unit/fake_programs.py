@@ -168,6 +168,7 @@ class FakeProcesses:
         self._next = 1000
         self.table: Dict[int, Running] = {}
         self.signals: List[tuple[int, int]] = []
+        self.reached_file_limits: Dict[int, int] = {}
 
     def run(self, program: Program, cgroup: str = "/user.slice", parent: int = 1,
             owner: Optional[Callable[[Running, int], None]] = None) -> Running:
@@ -240,6 +241,9 @@ class FakeProcesses:
     def age(self, process: Process) -> float:
         running = self.table.get(process.pid)
         return self._machine.clock.monotonic() - running.born if running else 0.0
+
+    def reached_file_limit(self, pid: int) -> int:
+        return self.reached_file_limits.get(pid, 0)
 
     def arguments_of(self, pid: int) -> List[str]:
         running = self.table.get(pid)

@@ -59,6 +59,19 @@ def test_unit_at_its_task_limit_is_not_restarted(node):
     assert_stays_degraded(node, "TasksMax (512)")
 
 
+@pytest.mark.parametrize("full, is_excused", [("kopano-server", True), ("kopano-gateway", False)])
+def test_server_without_free_descriptors_is_not_restarted(node, full, is_excused):
+    node.started().script("server", HTTP).mode = "unresponsive"
+    processes = node.machine.processes
+    for process in processes.all():
+        if process.executable.endswith(full):
+            processes.reached_file_limits[process.pid] = 8192
+    if is_excused:
+        assert_stays_degraded(node, "server is full: it has reached its limit of open files (8192)")
+    else:
+        assert monitor_until_hung(node).code == 1
+
+
 def test_full_accept_queue_is_not_mistaken_for_a_ban(node):
     node.started().script("server", HTTP).mode = "hangs"
     node.machine.sockets.waiting[HTTP] = 129

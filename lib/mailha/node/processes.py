@@ -177,6 +177,14 @@ class Processes:
         except OSError:
             return ""
 
+    def reached_file_limit(self, pid: int) -> int:
+        """Return a process's limit of open files if it has reached it, and otherwise 0."""
+        with contextlib.suppress(OSError, IndexError, ValueError):
+            limit = int(self._read_file(pid, "limits").partition(b"Max open files")[2].split()[0])
+            if len(os.listdir(f"{self._proc}/{pid}/fd")) >= limit:
+                return limit
+        return 0
+
     def _pids(self) -> list[int]:
         try:
             return [int(name) for name in os.listdir(self._proc) if name.isdigit()]

@@ -55,9 +55,29 @@ def find(machine: Machine, service: Service, error: BadBanner) -> errors.Degrade
             f"{service.name} is full: {service.unit} has reached TasksMax ({max_tasks})",
             remedy="raise it with 'systemctl set-property'",
         )
+    if max_files := _reached_file_limit(machine, cgroup, error.address):
+        return Obstacle(
+            f"{service.name} is full: it has reached its limit of open files ({max_files})",
+            remedy=f"see who is connected ('ss -tp'), or raise LimitNOFILE of {service.unit}",
+        )
     if error.cause in ("closed", "reset"):
         return _judge_disconnection(machine, service, error.address)
     return None
+
+
+def _reached_file_limit(machine: Machine, cgroup: str, address: Listening) -> int:
+    """Return the limit of a process that listens at the address and can accept no more, or 0."""
+    if not machine.systemd.running():
+        return 0
+    for pid in machine.cgroups.processes(cgroup):
+        if limit := machine.processes.reached_file_limit(pid):
+            inodes = set(machine.sockets.unix_listeners().get(address.host, ()))
+            for listener in machine.sockets.listeners():
+                if listener.port == address.port:
+                    inodes.add(listener.inode)
+            if inodes & machine.sockets.owned_inodes(pid, inodes):
+                return limit
+    return 0
 
 
 def _judge_reply(error: BadBanner) -> errors.Degraded | None:
