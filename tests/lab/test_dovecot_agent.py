@@ -205,6 +205,30 @@ def test_dovecot_starts_with_listeners_that_are_off_or_send_no_banner(node):
     assert node.call("monitor", level=10).code == 0
 
 
+def test_listener_that_a_reload_has_closed_is_no_failure(node):
+    assert node.call("start").code == 0
+    node.configure("service imap-login {\n  inet_listener imap {\n    port = 0\n  }\n}")
+    node.sh("doveadm reload")
+    wait_for("the closed port", lambda: not node.sh("ss -Hltn sport = 143"))
+    assert node.call("monitor").code == 0
+    node.configure("protocols = imap")
+    node.sh("doveadm reload")
+    wait_for("the closed socket", lambda: "lmtp" not in node.sh("ss -Hlxn | grep dovecot"))
+    assert node.call("monitor", level=10).code == 0
+    node.configure("a typo")
+    assert node.call("monitor").code == 0, "the monitor has recorded the change"
+
+
+def test_closed_listener_that_is_still_configured_is_a_failure(node):
+    assert node.call("start").code == 0
+    node.configure("service imap-login {\n  inet_listener imap {\n    port = 0\n  }\n}")
+    node.sh("doveadm reload")
+    wait_for("the closed port", lambda: not node.sh("ss -Hltn sport = 143"))
+    node.sh("cp /root/dovecot/local.conf /etc/dovecot")
+    answer = node.call("monitor")
+    assert answer.code == 1 and "not listening on *:143" in answer.reason, answer
+
+
 @pytest.mark.release
 def test_postfix_starts_without_port_25_and_reports_bad_setting(node):
     def call(action, **options):
@@ -326,6 +350,27 @@ def test_too_many_clients_do_not_restart_postfix(postfix, settings, cause):
         postfix.await_served(2)
         assert_degraded(postfix, cause, **POSTFIX)
     wait_for("a free smtpd", lambda: postfix.call("monitor", level=10, **POSTFIX).code == 0)
+
+
+def test_port_25_that_a_reload_has_closed_is_no_failure(postfix):
+    assert postfix.call("start", **POSTFIX).code == 0
+    postfix.sh("postconf -MX smtp/inet; postconf -M '2525/inet=2525 inet n - y - - smtpd'; "
+               "postfix reload")
+    wait_for("the closed port", lambda: not postfix.sh("ss -Hltn sport = 25"))
+    wait_for("the new port", lambda: postfix.sh("ss -Hltn sport = 2525"))
+    assert postfix.call("monitor", level=10, **POSTFIX).code == 0
+
+
+def test_server_without_free_descriptors_is_full(node):
+    node.configure("service imap-login {\n  process_limit = 1\n  process_min_avail = 1\n"
+                   "  client_limit = 100\n  %s\n}" % (
+                       "service_count = 0" if "mail_location" in node.sh("doveconf -n")
+                       else "restart_request_count = unlimited"))
+    assert node.call("start").code == 0
+    node.sh("runuser -u dovenull -- prlimit --pid $(pgrep -x imap-login) --nofile=50")
+    with node.running(CROWD, 143, 60):
+        wait_for("the limit", lambda: len(node.sh("ls /proc/$(pgrep imap-login)/fd").split()) == 50)
+        assert_degraded(node, "limit of open files (50)", timeout=30)
 
 
 @pytest.mark.release

@@ -614,6 +614,16 @@ def test_listener_closed_by_the_master_fails(node: Node) -> None:
     assert answer.code == 1 and "is not listening on 192.0.2.11:24" in answer.reason
 
 
+def test_service_that_a_reload_has_removed_is_no_failure(node: Node) -> None:
+    node.started()
+    lines = node.machine.files.read(node.one.conf).splitlines(keepends=True)
+    node.machine.files.put(node.one.conf, b"".join(line for line in lines if b"pop3d" not in line))
+    del node.main(node.one).open[(node.one.address, 110)]
+    assert node.monitor(level=10).code == 0
+    node.machine.files.put(node.one.conf, b"nonsense")
+    assert node.monitor().code == 0 and node.probe().code == 0 and node.stop().code == 0
+
+
 def test_listener_held_by_an_orphan_fails(node: Node) -> None:
     node.started()
     del node.main(node.one).open[(node.one.address, 143)]

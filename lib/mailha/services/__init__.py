@@ -14,6 +14,7 @@ start, launch        the preconditions for a start, and launching the services
 stop                 the stop action; Stop._kill_time() decides when a service is killed
 monitor              the monitor action, including the probe
 health               the state of a service, based on its unit, processes and sockets
+reloads              listeners that the administrator has closed with a reload
 banners              the banner check for each protocol, and its timeouts
 responses, causes    what a monitor does about a bad banner, and causes that no restart removes
 silence              when a service that does not respond counts as hung

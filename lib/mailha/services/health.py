@@ -43,6 +43,7 @@ class Health(NamedTuple):
     reason: the problem, or "" if the service is ready.
     unit: the unit as systemd reports it, or None if systemd was not queried or did not respond.
     processes: its running processes.
+    lacks_listener: True if it is running, and only one of its sockets is missing.
     """
 
     service: Service
@@ -50,6 +51,7 @@ class Health(NamedTuple):
     reason: str = ""
     unit: Unit | None = None
     processes: Sequence[Process] = ()
+    lacks_listener: bool = False
 
     @property
     def is_ready(self) -> bool:
@@ -306,7 +308,8 @@ def _check_sockets(machine: Machine, states: list[Health]) -> None:
         missing = [name for name, inodes in expected if not inodes]
         if missing:
             states[index] = state._replace(
-                phase=STARTING, reason=f"it is not listening on {', '.join(missing)}")
+                phase=STARTING, reason=f"it is not listening on {', '.join(missing)}",
+                lacks_listener=True)
             continue
         foreign_sockets = _find_foreign_sockets(machine, state.processes, expected)
         if foreign_sockets and not any(map(machine.processes.is_same, state.processes)):

@@ -128,6 +128,13 @@ class MailServer:
 
     # Monitor
 
+    def as_configured(self, service: Service) -> Service:
+        """Return a service with the listeners that its configuration names now.
+
+        Override this if a reload can close a listener. Raises errors.MailhaError.
+        """
+        return service
+
     def check_state(self, group: Group, states: list[Health]) -> errors.Degraded | None:
         """Return an error if the running group is degraded. Raise errors.Failed if it failed."""
         return None

@@ -2,8 +2,8 @@
 """The monitor action for a mail server, including the probe.
 
 Depth 0 needs only the record, the file in /run in which the start action lists the services that
-it has started. It reads no configuration file. Greater depths also write to the disks, and connect
-to every service that passed the checks at depth 0.
+it has started. It reads no configuration file, unless a listener is closed. Greater depths also
+write to the disks, and connect to every service that passed the checks at depth 0.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.node.sockets import is_local
-from mailha.services import data, disk_hang, health, records, restarts, silence, updating
+from mailha.services import data, disk_hang, health, records, reloads, restarts, silence, updating
 from mailha.services.health import DOWN, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
@@ -49,8 +49,9 @@ def _monitor(server: MailServer) -> None:
         call.log.warning(str(error))
     group = record._replace(optional=optional_services(call)) if record is not None \
         else server.unrecorded_group()
-    states = health.read_states(machine, group, timeout=call.time_left() * restarts.SYSTEMD_SHARE,
-                                main_process_only=not call.is_probe)
+    states = _read_states(call, machine, group)
+    if record is not None and (reloaded := reloads.follow(server, group, states)) != group:
+        group, states = reloaded, _read_states(call, machine, reloaded)
     if call.is_probe:
         try:
             probe(machine, group, states, active=record_damaged or record is not None)
@@ -79,6 +80,11 @@ def _monitor(server: MailServer) -> None:
         degraded = disk_full or degraded
     if degraded is not None:
         raise degraded
+
+
+def _read_states(call: Call, machine: Machine, group: Group) -> list[Health]:
+    return health.read_states(machine, group, timeout=call.time_left() * restarts.SYSTEMD_SHARE,
+                              main_process_only=not call.is_probe)
 
 
 def _check_group(server: MailServer, group: Group, states: list[Health], *, is_recorded: bool

@@ -67,13 +67,19 @@ class Cyrus(MailServer):
         """
         if self.call.is_probe:
             return self.bare_group()
-        instance = CyrusInstance(self.call)
-        configurations = Configurations(self.call, self.machine, instance)
+        service = CyrusInstance(self.call).service(self.call)
         try:
-            configurations.read()
+            service = self.as_configured(service)
         except errors.MailhaError as error:
             self.call.log.warning(str(error))
-        return self._group(instance.service(self.call, configurations.places))
+        return self._group(service)
+
+    def as_configured(self, service: Service) -> Service:
+        """Return the instance with the listeners that cyrus.conf has now."""
+        instance = CyrusInstance(self.call)
+        configurations = Configurations(self.call, self.machine, instance)
+        configurations.read()
+        return instance.service(self.call, configurations.places)
 
     def _group(self, service: Service) -> Group:
         """Return a group with just this service. Without systemd, only processes are checked."""

@@ -215,6 +215,11 @@ class Dovecot(MailServer):
 
     # monitor
 
+    def as_configured(self, service: Service) -> Service:
+        """Return Dovecot with the listeners that doveconf prints now."""
+        self._validation.settings = doveconf.read(self.machine, self.question_timeout())
+        return self._validation.service(NAME)
+
     def check_responses(self, group: Group, states: list[Health]) -> None:
         """Read the banners, and look up users.
 

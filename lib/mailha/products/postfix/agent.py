@@ -97,6 +97,12 @@ class Postfix(MailServer):
             except errors.Failed as error:
                 self.call.log.warning(f"cannot check the queue: {error}")
 
+    def as_configured(self, service: Service) -> Service:
+        """Return Postfix with the port that a start would choose now."""
+        sockets = ports_and_paths(self.machine.sockets)
+        return service._replace(
+            listens=listeners.read(self.machine, self.question_timeout(), sockets))
+
     def find_cause(self, service: Service, error: BadBanner) -> errors.Degraded | None:
         """Return why Postfix sends no banner although its master works."""
         return busy.find_cause(self.machine, service, error, self.question_timeout())
