@@ -38,6 +38,36 @@ def test_lost_settings_of_exim_are_found_and_restored(machines):
     assert f"\ninterface = <; {ADDRESS} ; fd00::7\n" in run("exim4 -bP transport remote_smtp")
 
 
+FIND_MISSING = """
+import sys
+sys.path.insert(0, "/usr/lib/ocf/lib")
+from mailha.node.machine import Machine
+from mailha.node.systemd import Unit
+from mailha.products import start_needs
+
+for error in start_needs.find_missing(Machine(), Unit("exim4.service", "", "", ""), 60):
+    print(error.reason)
+"""
+
+
+@pytest.mark.parametrize(
+    "setting, reason",
+    [
+        ("local_interfaces = 0.0.0.0 : ::::0\ndaemon_smtp_ports = smtp : 587", ""),
+        ("local_interfaces = 0.0.0.0\ndaemon_smtp_ports = smtp : smpts", "the unknown port smpts"),
+        (
+            "local_interfaces = <; 0.0.0.0.25 ; 2001:db8::77",
+            "2001:db8::77 port 25, which is not an",
+        ),
+    ],
+)
+def test_listener_that_would_stop_the_next_start_is_named(machines, setting, reason):
+    node = machines.alice.node
+    node.write("/etc/exim4/exim4.conf", f"keep_environment =\n{setting}\n")
+    found = node.run(["python3", "-c", FIND_MISSING])
+    assert reason in found and bool(found) == bool(reason)
+
+
 def test_address_of_root_on_the_standby_has_the_domain_of_the_site(machines):
     node = machines.alice.node
     node.write(programs.STANDBY_EXIM, "")

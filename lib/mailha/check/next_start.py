@@ -16,7 +16,8 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
-from mailha.products import config_tests
+from mailha.node.systemd import Unit
+from mailha.products import config_tests, start_needs
 from mailha.products.catalog import of_resource
 from mailha.products.product import Product
 from mailha.services import contents, records, updating
@@ -75,10 +76,30 @@ def _validate(
     findings = product.agent.findings
     if call is None or findings is None:
         return
+    _raise_first(machine, functools.partial(findings, call, machine), timeout)
+
+
+def _test_needs(machine: Machine, unit: Unit, timeout: float) -> None:
+    """Look for what a start needs. Raises the same errors as config_tests.run()."""
+    findings = functools.partial(start_needs.find_missing, machine, unit, 20 * TIMEOUT)
+    _raise_first(machine, findings, timeout)
+
+
+def _test_program(machine: Machine, unit: Unit, timeout: float) -> None:
+    """Look for the program of a unit. Raises errors.NotAllowedHere."""
+    if program := start_needs.missing_program(machine, unit):
+        raise errors.NotAllowedHere(
+            f"{program} does not exist", remedy=f"install it again, or correct {unit.name}"
+        )
+
+
+def _raise_first(
+    machine: Machine, findings: Callable[[], Iterable[errors.MailhaError]], timeout: float
+) -> None:
+    """Look for findings in a child, because a disk may hang."""
 
     def validation() -> bytes:
-        assert findings and call
-        error = next(iter(findings(call, machine)), None)
+        error = next(iter(findings()), None)
         if error and not isinstance(error, _CERTAIN):
             raise error
         return json.dumps(error and [error.reason, error.remedy]).encode()
@@ -97,9 +118,20 @@ def _config_tests(
         elif resource.standard in ("systemd", "service", "lsb") and not resource.is_cloned:
             names.add(resource.type.removesuffix(".service") + ".service")
     known = [name for name in config_tests.TESTS if name in names]
-    for name, unit in machine.systemd.units(known).items():
-        if unit.name == name and unit.active == "active" and not unit.is_wrapper:
-            yield config_tests.TESTS[name].title, functools.partial(config_tests.run, machine, unit)
+    others = sorted(name for name in names.difference(known) if _is_service(name))
+    for name, unit in machine.systemd.units([*known, *others]).items():
+        if unit.name != name or unit.active != "active" or unit.is_wrapper:
+            continue
+        title = config_tests.TESTS[name].title if name in known else name
+        yield title, functools.partial(_test_program, machine, unit)
+        if name in start_needs.READERS:
+            yield title, functools.partial(_test_needs, machine, unit)
+        if name in known:
+            yield title, functools.partial(config_tests.run, machine, unit)
+
+
+def _is_service(name: str) -> bool:
+    return name.endswith(".service") and not name.endswith("@.service")
 
 
 def find_problems(cib: Cib, problems: Mapping[str, list[StartProblem]]) -> Iterator[Finding]:

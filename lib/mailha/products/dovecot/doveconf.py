@@ -125,25 +125,36 @@ class Settings:
 
     def _inet_listeners(self) -> Iterator[tuple[Listening, bool]]:
         """Yield each TCP listener, and whether it expects the PROXY protocol."""
-        protocols = self.protocols()
-        for service in self.all.below("service"):
-            protocol = _PROTOCOL_BY_SERVICE.get(service.name, "")
-            if protocol not in protocols:
+        for service in self.started_services():
+            protocol = _PROTOCOL_BY_SERVICE.get(service.name)
+            if protocol is None:
                 continue
-            for listener in service.below("inet_listener"):
-                port = int(listener["port"] or _DEFAULT_PORTS.get(listener.name, 0))
-                tls = listener["ssl"] == "yes" or listener.name in ("imaps", "pop3s", "submissions")
-                if not port or tls and self.all["ssl"] == "no":
-                    continue        # doveconf prints it, but Dovecot does not open it
+            for listener, hosts, port in self.open_ports(service):
                 # In 2.4 a listener inherits the settings of its service.
                 haproxy = listener["haproxy"] or service["inet_listener_haproxy"] \
                     or self.all["inet_listener_haproxy"]
-                hosts = listener["address"] or listener["listen"] or service["listen"] \
-                    or self.all["listen"] or "*"
-                speaks = "tls" if tls else "tcp" if haproxy == "yes" else \
+                speaks = "tls" if _is_tls(listener) else "tcp" if haproxy == "yes" else \
                     "smtp" if protocol == "submission" else protocol
-                for host in _hosts(hosts):
+                for host in _numeric(hosts):
                     yield Listening(speaks, host, port), haproxy == "yes"
+
+    def started_services(self) -> Iterator[Block]:
+        """Yield the services, apart from those of a protocol that is not enabled."""
+        protocols = self.protocols()
+        for service in self.all.below("service"):
+            protocol = _PROTOCOL_BY_SERVICE.get(service.name) or service["protocol"]
+            if not protocol or protocol in protocols:
+                yield service
+
+    def open_ports(self, service: Block) -> Iterator[tuple[Block, list[str], int]]:
+        """Yield each TCP listener of a service, with its hosts as written, and its port."""
+        for listener in service.below("inet_listener"):
+            port = int(listener["port"] or _DEFAULT_PORTS.get(listener.name, 0))
+            if not port or _is_tls(listener) and self.all["ssl"] == "no":
+                continue        # doveconf prints it, but Dovecot does not open it
+            hosts = listener["address"] or listener["listen"] or service["listen"] \
+                or self.all["listen"] or "*"
+            yield listener, hosts.replace(",", " ").split(), port
 
     def unix_listeners(self) -> list[str]:
         """Return the sockets that Dovecot creates outside its base_dir, mostly for Postfix."""
@@ -214,15 +225,19 @@ def _paths(service: Block, kind: str) -> list[str]:
             if int(listener["mode"] or "0600", 8)]
 
 
-def _hosts(text: str) -> list[str]:
-    """Parse a list of listen addresses.
+def _is_tls(listener: Block) -> bool:
+    return listener["ssl"] == "yes" or listener.name in ("imaps", "pop3s", "submissions")
+
+
+def _numeric(names: list[str]) -> list[str]:
+    """Return the listen addresses that a monitor can check.
 
     A host name becomes ANY_ADDRESS, because only Dovecot knows what it has resolved the name to.
     "::" is left out unless it is the only address, because Dovecot skips it on a machine without
     IPv6.
     """
     hosts = [host if host in ("*", "localhost") else canonical(host) or ANY_ADDRESS
-             for host in text.replace(",", " ").split()]
+             for host in names]
     return [host for host in hosts if host != "::"] or hosts
 
 
