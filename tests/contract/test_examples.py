@@ -94,7 +94,7 @@ SLOW = [pytest.mark.release, pytest.mark.each_debian]
 
 
 def variants(names, slow=()):
-    """Return examples as parameters of a test, and leave some to `tests/run release`."""
+    """Return examples as parameters of a test, and leave some to `tests/run weekly`."""
     return [pytest.param(name, marks=pytest.mark.release if name in LIKE_ANOTHER
                          else SLOW if name in slow else ())
             for name in names]

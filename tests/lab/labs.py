@@ -13,7 +13,7 @@ from twonode import evidence, plan
 from twonode.lab import Lab
 
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
-"""The release of the nodes; `tests/run release` runs some tests on each."""
+"""The release of the nodes; `tests/run weekly` runs some tests on each."""
 
 running_labs: List[Lab] = []
 

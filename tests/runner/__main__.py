@@ -28,14 +28,24 @@ def build_images(run: Run, jobs: Sequence[Job]) -> None:
             image.ensure(suite)
 
 
+def select(arguments: Sequence[str]) -> list[Job]:
+    """Return the jobs that the command line names. Raises parts.CannotSelect."""
+    first, names = arguments[0], arguments[1:]
+    if first == "journey":
+        return parts.journeys(names or parts.journey_names())
+    if first == "weekly":
+        return parts.share(parts.weekly(), " ".join(names) or "1/1")
+    if first.endswith(".py"):
+        return parts.whole_files(arguments)
+    jobs = []
+    for name, jobs_of_part in parts.PARTS.items():
+        if name in arguments:
+            jobs += jobs_of_part()
+    return jobs
+
+
 def run_parts(run: Run, arguments: Sequence[str]) -> None:
-    if arguments[0] == "journey":
-        jobs = parts.journeys(arguments[1:] or parts.journey_names())
-    else:
-        jobs = []
-        for name, select in parts.PARTS.items():
-            if name in arguments:
-                jobs += select()
+    jobs = select(arguments)
     build_images(run, jobs)
     run.all(jobs)
     if arguments[0] == "all":
@@ -52,16 +62,24 @@ def judge_ledgers(run: Run, files: Sequence[str]) -> None:
     run.all([LEDGER])
 
 
-def run_release(run: Run, names: Sequence[str]) -> bool:
-    """Run the named files, or those that have not passed. Return True if they have passed now."""
-    record = verdicts.Verdicts(verdicts.PLACE, verdicts.current_commit())
+def run_release(run: Run) -> bool:
+    """Run the jobs that have not passed on this code. Return True if all have passed now."""
+    if changed := verdicts.uncommitted_code():
+        raise parts.CannotSelect(
+            f"release tests a commit, but {changed[0]} is not committed; "
+            "commit it, or run single files with 'tests/run FILE'"
+        )
+    record = verdicts.Verdicts(verdicts.PLACE)
     whole = parts.release()
-    jobs = parts.named(whole, names) if names else record.without_passed(whole)
+    jobs = record.without_passed(whole)
     run.say(f"running {len(jobs)} of the {len(whole)} jobs of release")
-    build_images(run, jobs)
-    run.all(jobs, record.record)
-    run.remarks += record.summary(whole)
-    return not record.without_passed(jobs)
+    try:
+        build_images(run, jobs)
+        run.all(jobs, record.record)
+    finally:
+        record.record_end()
+        run.remarks += record.summary(whole)
+    return record.is_current() and not record.without_passed(whole)
 
 
 def save_records(run: Run) -> None:
@@ -76,7 +94,7 @@ def save_records(run: Run) -> None:
 def perform(run: Run, arguments: Sequence[str]) -> bool:
     """Run the tests. Return False if that has proved nothing, although no test may have failed."""
     if arguments[0] == "release":
-        return run_release(run, arguments[1:])
+        return run_release(run)
     if arguments[0] == "ledger":
         judge_ledgers(run, arguments[1:])
     else:

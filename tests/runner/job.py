@@ -142,6 +142,12 @@ class Process:
             return not any(result.problem for result in self.results)
         return self.code not in (0, NO_TESTS)
 
+    def has_passed(self) -> bool:
+        """Return True if the job has run tests, and each has passed."""
+        if self.has_crashed() or not self.results:
+            return False
+        return not any(result.problem for result in self.results)
+
     def interrupt(self) -> None:
         """Make pytest remove its labs, and exit."""
         self._child.send_signal(signal.SIGINT)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import fnmatch
 import os
+import re
 import subprocess
 from pathlib import Path
 from typing import Callable, Sequence
@@ -14,7 +15,10 @@ from runner.job import CHECKOUT, Job
 from twonode import image
 
 USUAL = os.environ.get("LAB_SUITE", "bookworm")
-"""The Debian release of the machines, apart from JOURNEY_SUITES and the marker each_debian."""
+"""The Debian release of the machines, apart from GATE, JOURNEY_SUITES and each_debian."""
+
+MACHINE_FOLDERS = ("tests/lab", "tests/contract")
+"""The folders whose tests need root and an image."""
 
 QUICK = "not (extended or release)"
 ALL = "not release"
@@ -43,6 +47,33 @@ ANYWHERE = (
 )
 """The files of tests/contract that run in a container without rights."""
 
+GATE = (
+    # A real DRBD. On two cores nothing starts next to these two, and only one pair after them.
+    ("tests/lab/test_journey_drbd.py", "bookworm"),
+    ("tests/lab/test_kernels.py", "bookworm"),
+    # Setup, upgrades and restores.
+    ("tests/lab/test_site_power_cuts.py", "bookworm"),
+    ("tests/lab/test_update_release.py", "bookworm"),
+    ("tests/lab/test_journey_previous.py", "bookworm"),
+    ("tests/lab/test_restore.py", "bookworm"),
+    ("tests/lab/test_site_town.py", "bookworm"),
+    ("tests/lab/test_restore_first_release.py", "bookworm"),
+    ("tests/lab/test_update_by_previous.py", "bookworm"),
+    ("tests/lab/test_bluemind_cluster.py", "bookworm"),
+    # What a power cut or the copy of the configuration could damage.
+    ("tests/lab/test_dovecot_power_cuts.py", "bookworm"),
+    ("tests/lab/test_sync_losses.py", "bookworm"),
+    # The packages, and the counters of a restore in the files of Debian 13's mail servers.
+    ("tests/contract/test_package_upgrades.py", "bookworm"),
+    ("tests/contract/test_restore_kopano.py", "trixie"),
+    ("tests/contract/test_restore_uids.py", "trixie"),
+)
+"""The jobs of `release`, which guard mail and stored formats: a whole file, and its Debian release.
+
+They start in this order, the long ones first. Together they should take less than two and a half
+hours on two cores.
+"""
+
 KERNELS = ("kernels*", "journey_drbd")
 """The files whose machines are emulated, and run kernels of their own."""
 
@@ -56,15 +87,14 @@ LONGEST = (
     *KERNELS,
     "journey_dovecot",
     "journey_watchdog",
-    "site_power_cuts",
+    "site_power_cuts*",
     "journey_*",
-    "site_town",
     "watchdog_*",
 )
 """These files start first and in this order, so that none of them runs alone at the end."""
 
 JOURNEY_SUITES = {"journey_dovecot": "trixie", "journey_kopano": "trixie"}
-"""The journeys that run on another Debian than the usual one, except in `release`."""
+"""The journeys that run on another Debian than the usual one, except in `weekly`."""
 
 UNIT_JOBS = 3
 """More jobs than cores, because some tests wait. But each job costs the time for all imports."""
@@ -80,7 +110,7 @@ the output capture cost time for each of thousands of tests, and change no resul
 
 
 class CannotSelect(Exception):
-    """The command line names tests that do not exist, or that pytest cannot read."""
+    """The tests that the command line names do not exist, or cannot run in this checkout."""
 
 
 def lint() -> list[Job]:
@@ -145,32 +175,53 @@ def everything() -> list[Job]:
 
 
 def release() -> list[Job]:
-    """Return the jobs of `release`.
+    return [_job(_name(file), [file], [], suite) for file, suite in GATE]
+
+
+def tools() -> list[Job]:
+    return _jobs([file for file in _files("tests/lab") if _is_tool(file)], [])
+
+
+def weekly() -> list[Job]:
+    """Return the jobs for all that `all`, `release` and `tools` leave out.
 
     A file with a test that `all` leaves out runs whole, because its tests may build on each other.
     """
     jobs = []
-    for folder in ("tests/lab", "tests/contract"):
-        jobs += _jobs(_selected(folder, "release"), [], USUAL)
+    for folder in MACHINE_FOLDERS:
+        jobs += _jobs(_left_over(_selected(folder, "release"), USUAL), [], USUAL)
         files = _selected(folder, "each_debian")
         for suite in image.SUITES:
             if suite != USUAL:
-                jobs += _jobs(files, ["--no-variants"], suite)
+                jobs += _jobs(_left_over(files, suite), ["--no-variants"], suite)
     return jobs
 
 
-def named(jobs: Sequence[Job], names: Sequence[str]) -> list[Job]:
-    """Return the jobs for some files, given by path or by name. Raises CannotSelect."""
-    for name in names:
-        if not _only(jobs, lambda file: _is_named(file, name)):
-            raise CannotSelect(f"{name} has no test that is marked release or each_debian")
-    return _only(jobs, lambda file: any(_is_named(file, name) for name in names))
+def share(jobs: Sequence[Job], fraction: str) -> list[Job]:
+    """Return the jobs of one of several machines: "2/8" is the second. Raises CannotSelect."""
+    match = re.fullmatch(r"(\d+)/(\d+)", fraction)
+    if not match or not 1 <= int(match[1]) <= int(match[2]):
+        raise CannotSelect(f"{fraction} is no share; use 2/8 for the second of eight machines")
+    number, machines = int(match[1]), int(match[2])
+    return list(jobs[number - 1 :: machines])
+
+
+def whole_files(paths: Sequence[str]) -> list[Job]:
+    """Return the jobs for files that need machines. Raises CannotSelect."""
+    known = {}
+    for folder in MACHINE_FOLDERS:
+        for file in _files(folder):
+            known[CHECKOUT / file] = file
+    files = []
+    for path in paths:
+        if Path(path).resolve() not in known:
+            raise CannotSelect(f"{path} is no file of tests in {' or '.join(MACHINE_FOLDERS)}")
+        files.append(known[Path(path).resolve()])
+    return _jobs(files, [])
 
 
 PARTS: dict[str, Callable[[], list[Job]]] = {
-    "kernels": lambda: _only(release(), lambda file: _matches(file, KERNELS)),
-    "matrix": lambda: _only(release(), lambda file: not _matches(file, KERNELS)),
-    "tools": lambda: _jobs([file for file in _files("tests/lab") if _matches(file, TOOLS)], []),
+    "tools": tools,
     "all": everything,
     "quick": quick,
     "lab": lambda: [*journeys([QUICK_JOURNEY]), *lab()],
@@ -187,13 +238,18 @@ def _jobs(files: Sequence[str], options: Sequence[str], suite: str = "") -> list
     """Return the jobs for files that need machines, the longest first."""
     groups: dict[str, list[str]] = {}
     for file in files:
-        folder, subject = Path(file).parent.name, _subject(file)
-        for pattern in ONE_LAB:
-            if folder == "lab" and _matches(file, [pattern]):
-                subject = pattern
-        groups.setdefault(f"{folder}/{subject}", []).append(file)
+        groups.setdefault(_name(file), []).append(file)
     jobs = [_job(name, group, options, suite) for name, group in groups.items()]
     return sorted(jobs, key=_rank)
+
+
+def _name(file: str) -> str:
+    """Return the name of the job for a file, such as "lab/site_town" or "lab/cluster_*"."""
+    folder = Path(file).parent.name
+    for pattern in ONE_LAB:
+        if folder == "lab" and _matches(file, [pattern]):
+            return f"lab/{pattern}"
+    return f"{folder}/{_subject(file)}"
 
 
 def _job(name: str, files: Sequence[str], options: Sequence[str], suite: str) -> Job:
@@ -217,9 +273,9 @@ def _rank(candidate: Job) -> tuple[int, int]:
     return next(places, len(LONGEST)), -sum(map(_size, candidate.files))
 
 
-def _only(jobs: Sequence[Job], is_wanted: Callable[[str], bool]) -> list[Job]:
-    reduced = [whole._replace(files=list(filter(is_wanted, whole.files))) for whole in jobs]
-    return [candidate for candidate in reduced if candidate.files]
+def _left_over(files: Sequence[str], suite: str) -> list[str]:
+    """Return the files that neither `release` runs on this Debian release, nor `tools`."""
+    return [file for file in files if (file, suite) not in GATE and not _is_tool(file)]
 
 
 def _selected(folder: str, marks: str) -> list[str]:
@@ -264,5 +320,5 @@ def _is_journey(file: str) -> bool:
     return _matches(file, ["journey_*"])
 
 
-def _is_named(file: str, name: str) -> bool:
-    return _subject(file) == _subject(name)
+def _is_tool(file: str) -> bool:
+    return file.startswith("tests/lab/") and _matches(file, TOOLS)

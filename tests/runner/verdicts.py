@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The record of `tests/run release`: the last verdict of each file, with its commit.
+"""The record from which `tests/run release` resumes.
 
-A verdict stays valid on later commits, because a small fix must not cost hours. The summary counts
-the verdicts of each commit, so the reader can judge which files to name again.
+A verdict counts only for the code on which it was reached. The code is all of a commit but its
+documents, so the manual can be corrected without another run.
 """
 
 from __future__ import annotations
 
-import os
+import hashlib
 import subprocess
-from collections import Counter
+import time
 from pathlib import Path
 from typing import NamedTuple, Sequence
 
@@ -19,86 +19,114 @@ PLACE = CHECKOUT / "release-verdicts.tsv"
 
 PASSED = "passed"
 FAILED = "failed"
+ENDED = "ended"
+"""The outcome in the last line of a run, which only adds its time."""
 
 
-class Verdict(NamedTuple):
-    """One line of the record."""
+class Line(NamedTuple):
+    """One line of the record.
 
-    outcome: str
-    commit: str
+    code: the result of code_digest().
+    seconds: since the previous line of the same run, or since its beginning.
+    """
+
+    code: str
     seconds: str
-    suite: str
-    file: str
+    outcome: str
+    job: str
 
 
-def current_commit() -> str:
-    """Return the commit of the checkout, with "-dirty" if a file differs from it."""
+def is_document(path: str) -> bool:
+    """Return True for a file of the manual. The programs that generate pages are code."""
+    if path.startswith(("docs/", "man/")):
+        return not path.endswith((".py", "/generate"))
+    return path.endswith(".md")
+
+
+def uncommitted_code() -> list[str]:
+    """Return the changed and the new files of the checkout, without the documents."""
+    entries = _git("status", "--porcelain", "--no-renames", "--untracked-files=all")
+    paths = [entry[len("XY ") :] for entry in entries]
+    return [path for path in paths if not is_document(path)]
+
+
+def code_digest() -> str:
+    """Return a digest that is equal for commits that differ only in documents."""
+    digest = hashlib.sha256()
+    for entry in _git("ls-tree", "-r", "HEAD"):
+        if not is_document(entry.partition("\t")[2]):
+            digest.update(entry.encode())
+    return digest.hexdigest()[:12]
+
+
+def _git(*arguments: str) -> list[str]:
     # Root reads the checkout of another user, and must not rewrite its index.
     git = ["git", "-c", "safe.directory=*", "--no-optional-locks", "-C", str(CHECKOUT)]
-    commit = subprocess.check_output([*git, "rev-parse", "--short", "HEAD"], text=True).strip()
-    changes = subprocess.check_output([*git, "status", "--porcelain", "--untracked-files=no"])
-    return f"{commit}-dirty" if changes else commit
+    return subprocess.check_output([*git, *arguments, "-z"], text=True).split("\0")[:-1]
 
 
 class Verdicts:
-    """The record in a file. Lines are only appended, and the last one for a test file counts."""
+    """The verdicts for the code of the present commit. Lines are only appended to their file."""
 
-    def __init__(self, path: Path, commit: str) -> None:
+    def __init__(self, path: Path) -> None:
         self._path = path
-        self._commit = commit
+        self._code = code_digest()
+        self._last_line = time.monotonic()
+
+    def is_current(self) -> bool:
+        """Return True if the checkout still has the code with which this run began."""
+        return code_digest() == self._code and not uncommitted_code()
 
     def without_passed(self, jobs: Sequence[Job]) -> list[Job]:
-        """Return the jobs for the files that have failed or have no verdict."""
-        passed = {key for key, verdict in self._read().items() if verdict.outcome == PASSED}
-        remaining = []
-        for job in jobs:
-            if files := [file for file in job.files if (job.suite, file) not in passed]:
-                remaining.append(job._replace(files=files))
-        return remaining
+        """Return the jobs that have failed or have no verdict."""
+        passed = self._jobs_that_have(PASSED)
+        return [job for job in jobs if _name(job) not in passed]
 
     def record(self, process: Process) -> None:
-        """Add the verdict of each file of a job that has ended."""
+        """Add the verdict of a job that has ended, unless the code has changed meanwhile."""
+        if self.is_current():
+            self._append(PASSED if process.has_passed() else FAILED, _name(process.job))
+
+    def record_end(self) -> None:
+        """Add the time since the last verdict."""
+        self._append(ENDED, "-")
+
+    def summary(self, jobs: Sequence[Job]) -> list[str]:
+        """Return the lines that say how far the jobs are, and how long all runs have taken."""
+        passed = len(jobs) - len(self.without_passed(jobs))
+        minutes, seconds = divmod(sum(int(line.seconds) for line in self._read()), 60)
+        lines = [
+            f"{passed} of the {len(jobs)} jobs of release have passed on this code.",
+            f"All runs of release on this code took {minutes} min {seconds} s.",
+        ]
+        for name in sorted(self._jobs_that_have(PASSED) & self._jobs_that_have(FAILED)):
+            lines.append(f"{name} has passed only after a failure on the same code.")
+        if not self.is_current():
+            lines.append("The code has changed during the run; the later verdicts do not count.")
+        return lines
+
+    def _jobs_that_have(self, outcome: str) -> set[str]:
+        return {line.job for line in self._read() if line.outcome == outcome}
+
+    def _append(self, outcome: str, job: str) -> None:
+        seconds = round(time.monotonic() - self._last_line)
+        self._last_line += seconds
         with self._path.open("a+") as record:
             record.seek(0)
             if record.read().rpartition("\n")[2]:
                 record.write("\n")  # after a crash of the host, or an editor
-            for file in process.job.files:
-                results = [result for result in process.results if result.file == file]
-                outcome = PASSED
-                if process.has_crashed() or not results or any(test.problem for test in results):
-                    outcome = FAILED
-                seconds = f"{sum(result.seconds for result in results):.0f}"
-                verdict = Verdict(outcome, self._commit, seconds, process.job.suite, file)
-                record.write("\t".join(verdict) + "\n")
-            record.flush()
-            os.fsync(record)
+            record.write("\t".join(Line(self._code, str(seconds), outcome, job)) + "\n")
 
-    def summary(self, jobs: Sequence[Job]) -> list[str]:
-        """Return the lines that say how far the files of these jobs are."""
-        verdicts, passes, missing = self._read(), Counter(), 0
-        lines = [f"The verdicts are in {self._path}; delete that file to begin again."]
-        for job in jobs:
-            for file in job.files:
-                verdict = verdicts.get((job.suite, file))
-                if verdict is None:
-                    missing += 1
-                elif verdict.outcome == PASSED:
-                    passes[verdict.commit] += 1
-                else:
-                    lines.append(f"  failed on {verdict.commit}: {file} on {job.suite}")
-        for commit, count in passes.items():
-            which = "this commit" if commit == self._commit else "another commit"
-            lines.append(f"  files that passed on {commit} ({which}): {count}")
-        if missing:
-            lines.append(f"  files without a verdict: {missing}; 'tests/run release' runs them")
+    def _read(self) -> list[Line]:
+        """Return the lines for this code. A damaged line is no verdict."""
+        lines = []
+        text = self._path.read_text(errors="replace") if self._path.exists() else ""
+        for row in text.splitlines():
+            fields = row.split("\t")
+            if len(fields) == len(Line._fields) and fields[0] == self._code:
+                lines.append(Line(*fields))
         return lines
 
-    def _read(self) -> dict[tuple[str, str], Verdict]:
-        """Return the verdicts by Debian release and file. A damaged line is no verdict."""
-        verdicts = {}
-        text = self._path.read_text(errors="replace") if self._path.exists() else ""
-        for line in text.splitlines():
-            if len(line.split()) == len(Verdict._fields):
-                verdict = Verdict(*line.split())
-                verdicts[verdict.suite, verdict.file] = verdict
-        return verdicts
+
+def _name(job: Job) -> str:
+    return f"{' '.join(job.files)} on {job.suite}"

@@ -12,7 +12,7 @@ import time
 import pytest
 import this_host
 
-from runner import job, parts
+from runner import job, parts, verdicts
 from runner.job import CHECKOUT, Capacity, Job
 from runner.run import Run
 
@@ -53,6 +53,8 @@ from pathlib import Path
 from runner import job, run
 job.CHECKOUT, run.LONGEST_SILENCE = Path.cwd(), 0.5
 from runner import __main__ as program
+program.parts.GATE = [(f"tests/lab/{path.name}", "bookworm")
+                      for path in sorted(Path("tests/lab").glob("test_gate_*"))]
 program.build_images = lambda run, jobs: None
 program.evidence.PLACE = Path.cwd()
 program.Capacity.of_this_machine = lambda: job.Capacity(2, 24000)
@@ -66,6 +68,8 @@ class Checkout:
     def __init__(self, path):
         self.path = path
         shutil.copy(CHECKOUT / "setup.cfg", path)
+        # The runner and the tiny tests write only to the top directory.
+        (path / ".gitignore").write_text("/*\n!/*/\n__pycache__/\n.hypothesis/\n")
         for folder in ("lab", "contract"):
             (path / "tests" / folder).mkdir(parents=True)
 
@@ -74,14 +78,15 @@ class Checkout:
             head = "import os, signal, time, pytest\nfrom pathlib import Path\n"
             (self.path / f"tests/lab/test_{name}.py").write_text(head + text)
 
+    def write(self, name, text):
+        (self.path / name).parent.mkdir(exist_ok=True)
+        (self.path / name).write_text(text)
+
     def commit(self):
+        this_host.require("git")
         git = ["git", "-C", self.path, "-c", "user.name=test", "-c", "user.email=test@example.org"]
-        for command in (
-            ["init", "-q"],
-            ["commit", "-qm", "test", "--allow-empty", "--no-gpg-sign"],
-        ):
+        for command in (["init", "-q"], ["add", "."], ["commit", "-qm", "test", "--no-gpg-sign"]):
             subprocess.run([*git, *command], check=True)
-        return subprocess.check_output([*git, "rev-parse", "--short", "HEAD"], text=True).strip()
 
     def start(self, *arguments):
         environment = {**os.environ, **job.ENVIRONMENT, "LAB_SUITE": "bookworm"}
@@ -154,57 +159,125 @@ def test_journey_ends_at_the_failed_stage_and_records_the_cpu_time(checkout):
 
 
 @pytest.mark.extended
-def test_interrupted_release_repeats_only_failed_unfinished_and_named_files(checkout):
-    this_host.require("git")
-    checkout.add(
-        cluster_good=RELEASE + PASSES, cluster_bad=RELEASE + NEEDS_FIX, slow=RELEASE + HANGS
-    )
-    first = checkout.commit()
+def test_interrupted_release_repeats_only_failed_and_unfinished_files(checkout):
+    checkout.add(gate_good=PASSES, gate_bad=NEEDS_FIX, gate_slow=HANGS)
+    checkout.commit()
     with checkout.start("release") as runner:
         for line in runner.stdout:  # it is not silent while a test hangs
-            if "running lab/slow; 0 jobs wait" in line and (checkout.path / "hanging").exists():
+            if "running lab/gate_slow; 0 jobs" in line and (checkout.path / "hanging").exists():
                 break
         runner.send_signal(signal.SIGTERM)
         output = runner.stdout.read()
-    assert runner.returncode == 1 and "files without a verdict: 1" in output, output
+    assert runner.returncode == 1 and "1 of the 3 jobs of release have passed" in output, output
     assert not (checkout.path / "up").exists(), "the lab was not removed"
 
+    code = checkout.table("release-verdicts.tsv")[0][0]
     with (checkout.path / "release-verdicts.tsv").open("a") as record:
-        record.write("passed\tcut off by a crash of the host")
+        record.write(f"{code}\t60000\tended\t-\n{code}\t1\tcut off by a crash of the host")
     (checkout.path / "fixed").touch()
-    second = checkout.commit()
     output = checkout.run("release", code=0)
     assert checkout.last_tests() == [
-        "bookworm cluster_bad.py::test_it",
-        "bookworm slow.py::test_it",
+        "bookworm gate_bad.py::test_it",
+        "bookworm gate_slow.py::test_it",
     ]
-    assert f"{first} (another commit): 1" in output and f"{second} (this commit): 2" in output
-    assert checkout.run("release", code=0).endswith("\n0 passed, 0 failed\n")
-
-    (checkout.path / "fixed").unlink()
-    output = checkout.run("release", "tests/lab/test_cluster_bad.py", code=1)
-    assert checkout.last_tests() == ["bookworm cluster_bad.py::test_it"]
-    assert f"failed on {second}: tests/lab/test_cluster_bad.py" in output
+    assert "test_gate_bad.py on bookworm has passed only after a failure" in output
+    assert re.search(r"All runs of release on this code took 10\d\d min", output)
 
 
 @pytest.mark.extended
-def test_release_runs_a_file_whole_and_its_variants_on_one_debian(checkout):
+def test_verdict_counts_only_while_nothing_but_documents_change(checkout):
+    checkout.add(gate_good=PASSES)
+    checkout.commit()
+    assert checkout.run("release", code=0).endswith("\n1 passed, 0 failed\n")
+
+    checkout.write("docs/page.md", "committed")
+    checkout.commit()
+    checkout.write("docs/page.md", "not committed")
+    assert checkout.run("release", code=0).endswith("\n0 passed, 0 failed\n")
+
+    checkout.write("lib/module.py", "")
+    assert "lib/module.py is not committed" in checkout.run("release", code=2)
+    checkout.commit()
+    assert checkout.run("release", code=0).endswith("\n1 passed, 0 failed\n")
+
+
+@pytest.mark.extended
+def test_release_does_not_pass_if_the_code_changes_during_the_run(checkout):
+    checkout.add(gate_editor="def test_it(): Path('tests/new.py').touch()")
+    checkout.commit()
+    output = checkout.run("release", code=1)
+    assert "0 of the 1 jobs" in output and "The code has changed during the run" in output
+
+
+def test_documents_are_the_pages_but_not_their_generator():
+    for path in ("README.md", "docs/cockpit.png", "man/mailha.8.in", "examples/some/README.md"):
+        assert verdicts.is_document(path)
+    for path in ("man/generate", "man/manpages/page.py", "examples/some/cib.crm", "lib/some.py"):
+        assert not verdicts.is_document(path)
+
+
+@pytest.mark.extended
+def test_weekly_runs_a_file_whole_and_its_variants_on_one_debian(checkout):
     variant = "\n@pytest.mark.release\ndef test_variant(): pass"
     checkout.add(
-        journey_short=PASSES, some=f"pytestmark = pytest.mark.each_debian\n{PASSES}{variant}"
+        journey_short=PASSES,
+        some=f"pytestmark = pytest.mark.each_debian\n{PASSES}{variant}",
+        gate_good=RELEASE + PASSES,
+        lab_tool=RELEASE + PASSES,
     )
     checkout.run("lab", code=0)
     assert checkout.last_tests() == [
         "bookworm journey_short.py::test_it",
         "bookworm some.py::test_it",
     ]
-    checkout.run("matrix", code=0)
+    checkout.run("weekly", code=0)
     assert checkout.last_tests() == [
         "bookworm some.py::test_it",
         "bookworm some.py::test_variant",
         "bullseye some.py::test_it",
         "trixie some.py::test_it",
     ]
+
+
+def test_each_test_belongs_to_all_release_tools_or_weekly(monkeypatch):
+    """This holds for any markers: each file is treated as if it had tests with each of them."""
+    monkeypatch.setattr(parts, "_selected", lambda folder, marks: parts._files(folder))
+    monkeypatch.setattr(parts, "USUAL", "bookworm")
+    monkeypatch.delenv("LAB_SUITE", raising=False)
+    files = [str(path.relative_to(CHECKOUT)) for path in CHECKOUT.glob("tests/**/test_*.py")]
+    in_all = {"tests/ledger/test_ledger.py"}
+    for one in parts.everything():
+        in_all.update(file for file in files if file.startswith(tuple(one.files)))
+    assert in_all == set(files)
+
+    # `all` leaves out the tests that are marked `release`, so another part runs their file whole.
+    whole = []
+    for one in [*parts.release(), *parts.tools(), *parts.weekly()]:
+        if one.suite == "bookworm" and set(one.options) <= {"--exitfirst"}:
+            whole += one.files
+    assert sorted(whole) == sorted(file for file in files if file.startswith(parts.MACHINE_FOLDERS))
+
+
+def test_hosted_shares_of_weekly_hold_each_job_once():
+    workflow = (CHECKOUT / ".github/workflows/weekly.yml").read_text()
+    jobs, hosted = list(range(100)), []
+    for fraction in re.findall(r"- weekly (\S+)", workflow):
+        hosted += parts.share(jobs, fraction)
+    assert sorted(hosted) == jobs
+
+
+@pytest.mark.parametrize("fraction", ["0/8", "9/8", "2", "tests/lab/test_update.py"])
+def test_wrong_share_is_refused(fraction):
+    with pytest.raises(parts.CannotSelect, match="is no share"):
+        parts.share([], fraction)
+
+
+def test_named_file_runs_whole(monkeypatch):
+    monkeypatch.chdir(CHECKOUT / "tests/lab")
+    [one] = parts.whole_files(["test_restore.py"])
+    assert (one.files, one.options) == (["tests/lab/test_restore.py"], [])
+    with pytest.raises(parts.CannotSelect, match="conftest.py is no file of tests"):
+        parts.whole_files(["conftest.py"])
 
 
 @pytest.mark.parametrize(
@@ -239,6 +312,8 @@ def test_each_name_in_the_tables_matches_a_file():
         assert list(CHECKOUT.glob(f"tests/lab/test_{name}.py")), name
     for name in (*parts.QUICK_CONTRACT, *parts.ANYWHERE):
         assert (CHECKOUT / f"tests/contract/test_{name}.py").exists()
+    for file, _ in parts.GATE:
+        assert (CHECKOUT / file).exists()
 
 
 def test_help_and_workflow_name_every_journey():
