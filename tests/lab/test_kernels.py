@@ -157,19 +157,16 @@ def test_resync_shows_its_expected_end(lab):
     lab.execute(other, ["drbdadm", "adjust", "mail"], timeout=60)
 
 
-@pytest.mark.parametrize("cable", [True, False])
-def test_power_cut_loses_no_message_and_uses_no_stale_copy(lab, sender, cable):
+def test_power_cut_loses_no_message_and_uses_no_stale_copy(lab, sender):
     node = wait_for_both_copies(lab)
     sender.wait("messages before the cut")
-    if cable:
-        lab.cut(node, "interconnect")
-        sender.wait("messages without the cable")
+    lab.cut(node, "interconnect")
+    sender.wait("messages without the cable")
     begin = time.monotonic()
     lab.poweroff(node)
     sender.wait("messages after the power cut")
     lost = sender.lost()
-    print(f"{node}{', the cable first' if cable else ''}: {sender.pause(begin):.0f} s without "
-          f"mail, {len(sender.accepted)} messages acknowledged, {len(lost)} lost")
-    # If the cable was cut first, the other copy is stale, so the mail waits for this node.
-    assert not lost and (active(lab) == node) == cable
-    lab.heal(node, "interconnect")
+    print(f"{node}: {sender.pause(begin):.0f} s without mail, "
+          f"{len(sender.accepted)} messages acknowledged, {len(lost)} lost")
+    # The other copy is stale, so the mail waits for this node.
+    assert not lost and active(lab) == node

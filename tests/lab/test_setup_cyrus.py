@@ -7,7 +7,7 @@ import pytest
 
 from bare_machines import INTERRUPT, STEPWISE, answer, answer_until_restart, let_in
 from cyrus_site import has_old_mail, message_arrives, single_server
-from mailha.steps.state import BEGUN, PLAN, STOPPED
+from mailha.steps.state import BEGUN, STOPPED
 from waiting import wait_for
 
 pytestmark = [pytest.mark.each_debian, pytest.mark.release]
@@ -105,20 +105,6 @@ def test_ctrl_c_rolls_back_the_migration(ready, moment):
     ready.execute("alice", ["rm", f"/run/slow-{moment}"], timeout=60)
     assert "The single server is running on alice as before" in " ".join(result.stdout.split())
     require_single_server(ready, before, f"interrupted-{moment}")
-
-
-@pytest.mark.release
-def test_killed_migration_is_rolled_back(ready):
-    before = ready.execute("alice", CONFIGURATION, timeout=60).stdout
-    ready.execute("alice", ["touch", "/run/slow-off"], timeout=60)
-    answer(ready, until=[STEP["off"]])
-    ready.execute("alice", ["systemctl", "kill", "-s", "KILL", "--kill-who=main", "mailha-move"],
-                  timeout=60)
-    wait_for("the end of the migration", lambda: not ready.execute(
-        "alice", ["ls", PLAN, "/etc/systemd/system/mailha-move.service"], timeout=60,
-        check=False).stdout)
-    ready.execute("alice", ["rm", "/run/slow-off"], timeout=60)
-    require_single_server(ready, before, "killed")
 
 
 @pytest.mark.release

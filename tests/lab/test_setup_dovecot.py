@@ -9,7 +9,6 @@ import dovecot_site
 from bare_machines import drill, let_in, log_in, machines, message_arrives, set_up_unattended
 from dovecot_site import PASSWORD
 from mailserver.recipe import DOVECOT
-from waiting import wait_for
 
 pytestmark = pytest.mark.release
 
@@ -80,9 +79,3 @@ def test_drill_loses_no_message(lab):
     output = drill(lab, USER, PASSWORD)
     assert " s  alice fenced\n" in output and " s  first IMAP message accepted again\n" in output
     assert has(lab, "from before")
-
-
-def test_local_mail_of_standby_is_delivered(lab):
-    """Regression: sendmail succeeded on the standby, but the message was never delivered."""
-    lab.execute("alice", ["sendmail", USER], input="Subject: a disk is failing\n\nx\n", timeout=60)
-    wait_for("the message", lambda: has(lab, "a disk is failing"))

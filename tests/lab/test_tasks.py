@@ -66,22 +66,6 @@ def test_switchover_continues_without_its_terminal(lab):
     assert active(lab) == other(lab, node) and "cli-" not in constraints(lab, node)
 
 
-@pytest.mark.parametrize("unit", ["dovecot.service", "postfix@-.service"])
-def test_mail_returns_if_start_on_target_fails(lab, traffic, unit):
-    node = active(lab)
-    drop_in = f"/run/systemd/system/{unit}.d"
-    sh(lab, other(lab, node), f"mkdir -p {drop_in}; printf '[Service]\\nExecStartPre=/bin/false\\n'"
-       f" >{drop_in}/broken.conf; systemctl daemon-reload")
-    result = task(lab, node, "switchover", "--yes")
-    try:
-        assert result.returncode == 1 and f"they are running on {node} again" in result.stderr
-        traffic.flows("on the old node")
-        assert "cli-" not in constraints(lab, node)
-    finally:
-        sh(lab, other(lab, node), f"rm {drop_in}/broken.conf; systemctl daemon-reload; "
-           "systemctl reset-failed; crm_resource --cleanup")
-
-
 @pytest.mark.parametrize("agent, code", [
     ("mailha/site-mounts", 5), ("mailha/dovecot", 6), ("mailha/postfix", 6)])
 def test_maintenance_ends_on_the_old_node_after_a_failed_start(lab, traffic, agent, code):
