@@ -12,7 +12,7 @@ from dovecot_node import Node
 from mailserver.dovecot import DIRECTORY, DOMAIN, PASSWORD, USERS
 from twonode.linux import FS_IOC_SHUTDOWN, FS_SHUTDOWN_FLAGS_NOLOGFLUSH
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 CUTS = 100
 

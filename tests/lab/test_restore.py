@@ -21,7 +21,7 @@ from restoring import ARCHIVE, DIRECTORY, documented, erase_mail_disk, extract, 
 from waiting import wait_for
 from whole_sites import sh, site, subjects, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 ANNA, BERT = "anna@office.example", "bert@office.example"
 DUMPS = f"{DIRECTORY}/var/backups/mailha/dumps"

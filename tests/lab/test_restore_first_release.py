@@ -10,7 +10,7 @@ from restoring import DIRECTORY, extract, lose_everything, save
 from test_update_by_previous import ANNA, pair_of
 from whole_sites import sh, subjects, words
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 RELEASE_1_0, RELEASE_1_1 = "75226eb2", "34698dcf"
 

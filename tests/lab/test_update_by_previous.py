@@ -18,7 +18,7 @@ from test_journey_previous import ANNA, MAIL, PREVIOUS_RELEASE, failures
 from twonode import package
 from whole_sites import sh, subjects
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 
 @contextlib.contextmanager
