@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Generate the pages of docs/ that come from the manual pages and the agents' declarations."""
+"""Generate the pages of docs/ that come from the manual pages, the agents and the findings."""
 
 from __future__ import annotations
 
 import re
-from typing import Sequence
+from typing import Callable, Sequence
 
-from manpages import markdown, page
+from manpages import findings, markdown, page
 
 from mailha.agent import loading
 from mailha.agent.declaration import Agent, Parameter
@@ -15,14 +15,15 @@ from mailha.products.catalog import MAIL_SERVERS
 
 HEAD = """\
 <!-- SPDX-License-Identifier: GPL-2.0-or-later -->
-<!-- Written by "make metadata": change {source} and not this page. -->
+<!-- Written by "make metadata": change {source}, not this. -->
 """
 
 RUNBOOKS = """\
 # Runbooks
-bob is the affected node, and alice the other one. All commands need root, and work on either node
-unless one is named. The resource names are those of Cyrus. The manual page of each mail server has
-these runbooks with its own names, and further ones, such as its upgrade:
+bob is the affected node, and alice the other one. All commands need root, and
+work on either node unless one is named. The resource names are those of Cyrus.
+The manual page of each mail server has these runbooks with its own names, and
+further ones, such as its upgrade:
 
 | mail server | resource | group | page |
 |---|---|---|---|
@@ -31,28 +32,30 @@ these runbooks with its own names, and further ones, such as its upgrade:
 
 PARAMETERS = """\
 # Agents and parameters
-The resource agents are in `/usr/lib/ocf/resource.d/mailha`, and the fence agents in `/usr/sbin`.
-[by-hand.md](by-hand.md) shows how to build a cluster with them.
+The resource agents are in `/usr/lib/ocf/resource.d/mailha`, and the fence
+agents in `/usr/sbin`. [by-hand.md](by-hand.md) shows how to build a cluster
+with them.
 
-Each agent has a manual page, such as `man ocf_mailha_cyrus` or `man fence_ipmi`. The cluster shells
-describe it too: `crm ra info ocf:mailha:cyrus`, `pcs resource describe ocf:mailha:cyrus`.
+Each agent has a manual page, such as `man ocf_mailha_cyrus` or
+`man fence_ipmi`. The cluster shells describe it too:
+`crm ra info ocf:mailha:cyrus`, `pcs resource describe ocf:mailha:cyrus`.
 """
 
 FENCE_AGENTS = """
 ## All fence agents
-These are the names for the cluster configuration. On the command line, `password_script` is
-`--password-script`, and so on. Every device needs the address (`ip`) and a way to log in.
-"""
-
-TABLE_HEAD = """
-| parameter | default | purpose |
-|---|---|---|
+These are the names for the cluster configuration. On the command line,
+`password_script` is `--password-script`, and so on. Every device needs the
+address (`ip`) and a way to log in.
 """
 
 
 def render() -> dict[str, str]:
     """Return the pages by their names."""
-    return {"runbooks.md": runbooks(), "parameters.md": parameters()}
+    return {
+        "runbooks.md": runbooks(),
+        "parameters.md": parameters(),
+        "findings.md": HEAD.format(source=findings.MEANINGS) + findings.render(),
+    }
 
 
 def runbooks() -> str:
@@ -64,24 +67,29 @@ def runbooks() -> str:
         rows += f"| {server.name} | `{server.resource}` | `{name}` | `man mailha-{name}` |\n"
         if name != "cyrus":
             of_others.update(_chapters(name))
-    chapters = {title: text for title, text in _chapters("cyrus").items() if title in of_others}
-    links = {title: f"[{title}](#{markdown.anchor(title)})" for title in chapters}
+    titles = [title for title in _chapters("cyrus") if title in of_others]
+    links = {title: f"[{title}](#{markdown.anchor(title)})" for title in titles}
+
+    def add_links(paragraph: str) -> str:
+        for title, link in links.items():
+            paragraph = paragraph.replace(f"`{title}`", link)
+        return re.sub(r"`/usr/share/doc/mailha/docs/(\S+)`", r"[\1](\1)", paragraph)
+
     text = RUNBOOKS.format(names=rows)
     text += "".join(f"- {link}\n" for link in links.values())
-    for title, chapter in chapters.items():
-        for name, link in links.items():
-            chapter = chapter.replace(f"`{name}`", link)
-        text += f"\n## {title}\n{chapter}\n"
-    text = re.sub(r"`/usr/share/doc/mailha/docs/(\S+)`", r"[\1](\1)", text)
+    chapters = _chapters("cyrus", add_links)
+    for title in titles:
+        text += f"\n## {title}\n{chapters[title]}\n"
     return HEAD.format(source="man/sections/runbooks") + text
 
 
 def parameters() -> str:
     """Return the purpose of each agent, and the default and purpose of its parameters."""
-    text = HEAD.format(source="the declaration of the agent") + PARAMETERS
+    text = HEAD.format(source="the agent's declaration") + PARAMETERS
     for name in _names("agents"):
         agent: Agent = loading.declaration(name)
-        text += f"\n## ocf:mailha:{name}\n{agent.short}.\n{_parameters(agent.parameters)}"
+        text += f"\n## ocf:mailha:{name}\n{markdown.wrap(agent.short + '.')}\n"
+        text += _parameters(agent.parameters)
     agents: list[FenceAgent] = [loading.declaration(name) for name in _names("fence")]
     common = list(agents[0].options)
     for fence_agent in agents:
@@ -89,15 +97,15 @@ def parameters() -> str:
     text += FENCE_AGENTS + _options(common)
     for fence_agent in agents:
         specific = [option for option in fence_agent.options if option not in common]
-        text += f"\n## {fence_agent.name}\n{fence_agent.short}.\n"
+        text += f"\n## {fence_agent.name}\n{markdown.wrap(fence_agent.short + '.')}\n"
         text += "It also has [the parameters of all fence agents](#all-fence-agents).\n"
         text += _options(specific)
     return text
 
 
-def _chapters(server: str) -> dict[str, str]:
-    """Return the runbooks of a mail server by their titles."""
-    return markdown.chapters(page.render(f"mailha-{server}.7"))
+def _chapters(server: str, edit: Callable[[str], str] = str) -> dict[str, str]:
+    """Return the runbooks of a mail server by their titles. edit: see markdown.chapters()."""
+    return markdown.chapters(page.render(f"mailha-{server}.7"), edit)
 
 
 def _names(folder: str) -> list[str]:
@@ -106,18 +114,18 @@ def _names(folder: str) -> list[str]:
 
 
 def _parameters(declared: Sequence[Parameter]) -> str:
-    """Return the table of a resource agent's parameters."""
-    text = TABLE_HEAD
+    """Return the list of a resource agent's parameters."""
+    text = "\n"
     for parameter in declared:
         # Some descriptions only explain the values, so the summary has to precede them.
-        purpose = f"*{_escape(parameter.short)}*<br>{_escape(parameter.long)}"
-        text += _row(parameter, purpose)
+        purpose = f"{_escape(parameter.short)}. {_escape(parameter.long)}"
+        text += _item(parameter, purpose)
     return text
 
 
 def _options(options: Sequence[FenceOption]) -> str:
-    """Return the table of a fence agent's options, and the names of those without an effect."""
-    text = TABLE_HEAD
+    """Return the list of a fence agent's options, and the names of those without an effect."""
+    text = "\n"
     ignored = []
     for option in options:
         if option.why_ignored:
@@ -129,19 +137,19 @@ def _options(options: Sequence[FenceOption]) -> str:
             purpose += f" One of {_as_code(choices)}."
         if option.obsoletes:
             purpose += f" Also called {_as_code(option.obsoletes)}."
-        text += _row(option, purpose)
+        text += _item(option, purpose)
     if ignored:
-        text += f"\nAccepted for compatibility, but without effect: {_as_code(ignored)}.\n"
+        note = f"Accepted for compatibility, but without effect: {_as_code(ignored)}."
+        text += f"\n{markdown.wrap(note)}\n"
     return text
 
 
-def _row(parameter: Parameter | FenceOption, purpose: str) -> str:
-    """Return the table row of a parameter."""
+def _item(parameter: Parameter | FenceOption, purpose: str) -> str:
+    """Return a parameter as an item of a list."""
     default = "**required**" if parameter.required else "not set"
     if parameter.default:
-        default = f"`{parameter.default}`"
-    cells = [cell.replace("|", r"\|") for cell in (f"`{parameter.name}`", default, purpose)]
-    return f"| {' | '.join(cells)} |\n"
+        default = f"default `{parameter.default}`"
+    return markdown.wrap(f"`{parameter.name}` ({default}): {purpose}", "- ") + "\n"
 
 
 def _escape(text: str) -> str:

@@ -6,9 +6,13 @@ from __future__ import annotations
 
 import re
 import textwrap
-from typing import Dict, Iterator, List
+from typing import Callable, Dict, Iterator, List
 
-WIDTH = 130
+WIDTH = 80
+"""The columns of a line of prose."""
+
+COMMAND_WIDTH = 100
+"""The columns of a line with a command, or of a row of a table."""
 
 _ESCAPES = {"\\-": "-", "\\(aq": "'", "\\(at": "@", "\\(lq": '"', "\\(rq": '"', "\\(bu": "-",
             "\\e": "\\", "\\&": ""}
@@ -20,11 +24,20 @@ _SENTENCE = re.compile(r"[.?,]$|^\d\. ")
 
 _ITEM = re.compile(r"- |\d\. ")
 
+_UNBROKEN = re.compile(r"`[^`]*`|\[[^]]*\]\([^)]*\)")
+"""Matches a command or a link."""
 
-def chapters(page: str) -> Dict[str, str]:
-    """Return the text of each section .SS of a page by its title."""
+_BEFORE_MARK = re.compile(r" (?=(?:[-+*>]|#+|\d+[.)])(?: |$))")
+"""Matches the space before a word that would begin a list or a heading at the start of a line."""
+
+
+def chapters(page: str, edit: Callable[[str], str] = str) -> Dict[str, str]:
+    """Return the text of each section .SS of a page by its title.
+
+    edit: changes each paragraph before it is wrapped.
+    """
     parts = re.split(r"^\.S([HS]) (.*)\n", page, flags=re.MULTILINE)
-    return {plain(title): _joined([*_blocks(text.splitlines())])
+    return {plain(title): _joined([*_blocks(text.splitlines(), edit)])
             for kind, title, text in zip(parts[1::3], parts[2::3], parts[3::3]) if kind == "S"}
 
 
@@ -46,7 +59,7 @@ def plain(text: str) -> str:
     return re.sub(r"\\(?:\(..|.)", lambda match: _ESCAPES[match.group()], text)
 
 
-def _blocks(lines: List[str]) -> Iterator[str]:
+def _blocks(lines: List[str], edit: Callable[[str], str]) -> Iterator[str]:
     """Yield paragraphs, items of lists, and commands."""
     words: List[str] = []       # of the paragraph so far
     mark = ""                   # its bullet or number in a list
@@ -66,14 +79,21 @@ def _blocks(lines: List[str]) -> Iterator[str]:
             words.append(_in_fonts(request, rest))
         elif request != '\\"':
             if words:
-                yield _paragraph(" ".join(words), mark)
+                yield wrap(edit(" ".join(words)), mark)
             words, mark = [], f"{plain(rest.split()[0])} " if request == "IP" and rest else ""
             is_command = request == "EX"
 
 
-def _paragraph(text: str, mark: str) -> str:
-    """Wrap a paragraph. A command stays on one line, so that it can be copied."""
-    text = re.sub("`[^`]*`", lambda command: command.group().replace(" ", "\0"), text)
+def wrap(text: str, mark: str = "") -> str:
+    """Wrap a paragraph. A command stays on one line if it fits, so that it can be copied.
+
+    mark: the bullet or the number, if the paragraph is an item of a list.
+    """
+    def protect(match: re.Match[str]) -> str:
+        is_too_long = match[0].startswith("`") and len(mark + match[0]) >= COMMAND_WIDTH
+        return match[0] if is_too_long else match[0].replace(" ", "\0")
+
+    text = _BEFORE_MARK.sub("\0", _UNBROKEN.sub(protect, text))
     return textwrap.fill(text, WIDTH, initial_indent=mark, subsequent_indent=" " * len(mark),
                          break_long_words=False, break_on_hyphens=False).replace("\0", " ")
 

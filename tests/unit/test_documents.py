@@ -9,22 +9,38 @@ from pathlib import Path
 
 import pytest
 import runbooks  # noqa: F401 (finds the manual's modules)
-from manpages import documents, markdown
+from manpages import documents, findings, markdown, page
 
 from mailha.cli import main
+from mailha.findings import catalog, effects
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 COMMANDS = sorted({
-    command.strip() for page in [DOCS.parent / "README.md", *DOCS.glob("*.md")]
-    for command in re.findall(r"(?:^ *|`)mailha ([a-z][^`|>&;#\n]*)", page.read_text(),
-                              re.MULTILINE)
+    command.strip() for path in [DOCS.parent / "README.md", *DOCS.glob("*.md")]
+    for command in re.findall(r"(?:^ *|`)mailha ([a-z][^`|>&;#\n]*)",
+                              path.read_text().replace("\\\n", " "), re.MULTILINE)
     if command.split()[0] in main.COMMANDS})
 
 
-@pytest.mark.parametrize("name", ["runbooks.md", "parameters.md"])
+@pytest.mark.parametrize("name", ["runbooks.md", "parameters.md", "findings.md"])
 def test_generated_page_is_up_to_date(name: str) -> None:
     assert (DOCS / name).read_text() == documents.render()[name], "call 'make metadata'"
+
+
+def test_table_of_findings_has_each_row_of_the_catalog() -> None:
+    rows = re.findall(r"^\| `(\S+)` \| .+ \| (.+ \| .+ \| .+) \|$", findings.render(), re.MULTILINE)
+    assert [name for name, _ in rows] == sorted(kind.name for kind in catalog.KINDS)
+    assert ("disk-missing", "no | no | no") in rows
+    assert ("site-data", "in doubt | no | yes") in rows
+    assert ("sbd-not-running", "in doubt | no* | no") in rows
+
+
+def test_finding_without_a_meaning_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    kind = catalog.Kind("brand-new", catalog.OWN, effects.NO_EFFECT)
+    monkeypatch.setattr(catalog, "BRAND_NEW", kind, raising=False)
+    with pytest.raises(page.PageWrong, match="findings.ini .* BRAND_NEW"):
+        findings.render()
 
 
 def test_manual_section_is_converted_to_markdown() -> None:
