@@ -329,7 +329,7 @@ def _refuse_conversions(member: Member) -> None:
     if major_upgrades:
         raise errors.Failed(
             f"{member.name} would get {major_upgrades[0]}, a major version that converts the data",
-            remedy="see 'Package upgrades' in /usr/share/doc/mailha/docs/operations.md; "
+            remedy="see 'Package upgrades' in /usr/share/doc/mailha/docs/update.md; "
             "'apt-mark hold' on both nodes excludes a package",
         )
 
