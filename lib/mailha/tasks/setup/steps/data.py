@@ -254,7 +254,7 @@ def require_no_undone_pair(nodes: Sequence[Node]) -> None:
                 f"{node.name} has its mail on the disk of an earlier pair, which {SINGLE_UNIT} "
                 "mounts",
                 remedy="move the mail off that disk first: see 'A new pair after --undo' "
-                "in /usr/share/doc/mailha/docs/disks.md",
+                "in /usr/share/doc/mailha/docs/one-machine.md",
             )
 
 
