@@ -133,7 +133,7 @@ def documented() -> List[Tuple[str, str]]:
     assert len(messages) > 50
     page = CHECKOUT / "docs/troubleshooting.md"
     frequent = page.read_text().partition("## Frequent messages")[2].partition("\n## ")[0]
-    more = re.findall(r"^\| `([^`]+)` \|", frequent, re.MULTILINE)
+    more = re.findall(r"^- `([^`]+)`:", frequent, re.MULTILINE)
     assert more
     return messages + [(page.name, message) for message in more]
 

@@ -15,7 +15,7 @@ from restoring import DIRECTORY, extract, lose_everything, save
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs/site.md"
+MANUAL = Path(__file__).resolve().parents[2] / "docs/upgrading.md"
 
 ADMINISTRATOR = """
 adduser --quiet --disabled-password --gecos '' admin; adduser --quiet admin sudo

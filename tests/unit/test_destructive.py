@@ -112,7 +112,7 @@ def test_each_destructive_place_is_assigned_to_a_row():
 
 def test_the_manual_has_each_row_with_its_proof():
     page = (CHECKOUT / "docs/destructive.md").read_text()
-    rows = re.findall(r"^\| (.+) \| \S.* \|$(?!\n\|---)", page, re.MULTILINE)
+    rows = re.findall(r"^- \*\*(.+?):\*\* \S", page.replace("\n  ", " "), re.MULTILINE)
     assert sorted([*rows, "nothing"]) == sorted(sections())
 
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """List the packages of a node, and the upgrades that apt offers to it.
 
-An update never needs Node.call(), which needs the same release of mailha on both nodes: mailha
+This module does not use Node.call(), which needs the same release of mailha on both nodes: mailha
 itself may be among the upgrades.
 """
 
