@@ -76,10 +76,10 @@ def test_installed_tool_finds_library(installed: BareSandbox) -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_readme_has_a_row_for_each_agent() -> None:
+def test_readme_has_an_item_for_each_agent() -> None:
     agents = [f"ocf:mailha:{path.name}" for path in (CHECKOUT / "agents").iterdir()]
     agents += [path.name for path in (CHECKOUT / "fence").iterdir()]
-    rows = re.findall(r"^\| \[`(\S+)`\]\(docs/parameters.md#", README, re.MULTILINE)
+    rows = re.findall(r"^- \[`(\S+)`\]\(docs/parameters.md#", README, re.MULTILINE)
     assert sorted(rows) == sorted(agents)
 
 
