@@ -43,7 +43,7 @@ mailha keeps a mail server available on two nodes. If one node fails, the other
 takes over, and no acknowledged mail is lost or damaged.
 
 "mailha setup" moves a whole site with Dovecot, Cyrus, Kopano, BlueMind or any
-other mail server into a Pacemaker cluster. Further commands show its status,
+other IMAP server into a Pacemaker cluster. Further commands show its status,
 send alerts, update it, back it up and restore it.
 
 %package common

@@ -22,13 +22,13 @@ and `mailha check` also explains the harm. To look a name up:
 
 The last three columns of the table say what still works:
 - **takeover:** whether the standby would serve the site if the active node
-  failed now. `mailha status` shows "no" as "not possible". The cluster tries a
-  failover in any case.
+  failed now. The line "Takeover" of `mailha status` shows "no" as "not
+  possible". This is a forecast: no finding blocks a failover.
 - **switchover:** whether `mailha switchover`, `mailha update`, and
   `mailha maintenance on` for the active node begin. They also need a standby
   that is online and in service.
-- **drill:** whether `mailha drill` begins. It also refuses after any finding
-  that is CRITICAL.
+- **drill:** whether `mailha drill` begins. Even with "yes", it refuses if the
+  finding is CRITICAL.
 
 A star means that the effect applies only if the finding names the node that is
 to take over. A name with several effects has several rows. "yes" does not mean
