@@ -13,9 +13,11 @@ from mailha.cluster import guard
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import records
+from mailha.services.clients import agent as clients
 from mailha.sync import control, settings
 
-STATE_DIRECTORIES = (records.DIRECTORY, guard.DIRECTORY, "/run/mailha/cyrus-storage")
+STATE_DIRECTORIES = (records.DIRECTORY, guard.DIRECTORY, clients.DIRECTORY,
+                     "/run/mailha/cyrus-storage")
 """The directories in which the agents keep one file for each resource running on this node."""
 
 
