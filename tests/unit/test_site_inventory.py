@@ -293,7 +293,7 @@ def test_screen_shows_what_stays_behind_and_hides_the_files_of_libraries(server)
     inventory_screen.show_stopped(terminal, alice, {"alice": site, "bob": site})
     screen = str(terminal.mock_calls)
     assert "missing after a failover: /root/notes /var/backups/old /home/admin" in screen
-    assert "additions to roundcube" in screen and "gems" not in screen
+    assert "files added to roundcube" in screen and "gems" not in screen
     assert "bob also runs redis. Setup stops" in screen
 
 

@@ -295,7 +295,7 @@ def _summarize_files(paths: Sequence[str]) -> list[str]:
         else:
             shown.append(path)
     if changed:
-        shown.append(f"and the additions to {', '.join(sorted(changed))}")
+        shown.append(f"and the files added to {', '.join(sorted(changed))}")
     return shown
 
 

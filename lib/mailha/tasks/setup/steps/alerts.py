@@ -145,7 +145,7 @@ def send_test(host: Node, recipient: str) -> str:
 class RemoveEventAlert(Step):
     """Delete the Pacemaker alert that setup added. Other alerts are kept."""
 
-    title = "remove Pacemaker's alert, which the timer's alerts replace"
+    title = "make sure that Pacemaker sends no second alert for a failover"
 
     def done(self) -> bool:
         """Return True if the alert is gone."""
