@@ -86,7 +86,7 @@ LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
                 "proxmox", "vmware", "config-sync", "follows-2.0", "follows-kopano",
                 "replicated-bluemind", "witness", "clients-bluemind", "clients-dovecot",
                 "clients-kopano")
-"""Examples with the same kinds of commands and faults as another one; only `release` runs them."""
+"""Examples with the same kinds of commands and faults as another one; only `weekly` runs them."""
 
 
 SLOW = [pytest.mark.release, pytest.mark.each_debian]

@@ -69,7 +69,7 @@ def pair(lab):
 
 @pytest.fixture
 def browser(lab):
-    # Only `tests/run release` installs Selenium, and every part collects this file.
+    # Only `tests/run weekly` installs Selenium, and every part collects this file.
     from browser import Browser
     with lab.network():
         browser = Browser()
