@@ -91,7 +91,7 @@ def test_change_that_only_a_start_would_reject_is_named(alice, edit, reason):
     [
         smtpd("localhost:submissions"),
         ("postfix", f"{smtpd('smpts')[1]}; postconf master_service_disable=smpts/inet"),
-        service("inet_listener own {", "port = 2000", "}"),
+        service("inet_listener own {", "port = 2345", "}"),
         dovecot(
             "protocols = imap", "service pop3-login {", "inet_listener pop3 {\nport = 25\n}\n}"
         ),
