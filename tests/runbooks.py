@@ -17,6 +17,7 @@ No test runs a CHECKED block; only its syntax and resource names are checked.
 from __future__ import annotations
 
 import re
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any, Dict, List, NamedTuple
@@ -32,6 +33,8 @@ PAGES = ("mailha-kopano", "mailha-bluemind", "mailha-cyrus", "mailha-cyrus-buddi
 
 LIMIT = 240.0
 """Timeout in seconds for one block, including a failover that it waits for."""
+
+_STATE = "crm_mon -1rf; crm_resource --wait --timeout 3s 2>&1; journalctl -n 40 -u pacemaker"
 
 _BLOCK = re.compile(r'(?:^\.\\" (PLAYED|CHECKED) (\S+)\n)?^\.RS 4\n\.EX\n(.*?)^\.EE$',
                     re.MULTILINE | re.DOTALL)
@@ -81,8 +84,13 @@ def run(lab: Any, node: str, name: str, page: str = "", **words: str) -> str:
     lab: a twonode.lab.Lab. page, words: as for script().
     """
     # Debian's cluster packages also have init scripts, but the nodes have no runlevels to update.
-    output: str = lab.execute(node, ["env", "SYSTEMCTL_SKIP_SYSV=1", "/bin/sh", "-euc",
-                                     script(name, page, **words)], timeout=LIMIT).stdout
+    command = ["env", "SYSTEMCTL_SKIP_SYSV=1", "/bin/sh", "-euc", script(name, page, **words)]
+    try:
+        output: str = lab.execute(node, command, timeout=LIMIT).stdout
+    except subprocess.TimeoutExpired:
+        # A hosted run may keep only this output, and not the logs of the nodes.
+        print(lab.execute(node, ["sh", "-c", _STATE], timeout=LIMIT, check=False).stdout)
+        raise
     return output
 
 

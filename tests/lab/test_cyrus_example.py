@@ -175,6 +175,7 @@ def test_mail_and_logins_work_after_a_power_cut(lab):
     assert flagged(lab) == messages
     message_arrives(lab, "second")
     runbooks.run(lab, "alice", "power-cut.mend", "mailha-cyrus")
+    lab.wait_online(timeout=runbooks.LIMIT)
     runbooks.run(lab, "alice", "power-cut.journal", "mailha-cyrus",
                  **{"mapper/cyrus-spool": "san-spool"})
     wait_for("the login", lambda: log_in(lab))
