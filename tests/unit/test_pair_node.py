@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import importlib
 import json
+import os
 import pkgutil
 import subprocess
 import sys
@@ -19,7 +20,7 @@ from mailha.common import errors
 from mailha.node import commands, login_text
 from mailha.node.machine import Machine
 from mailha.pair import calls, keys, ssh
-from mailha.pair.node import CommandFailed, Node, NodeUnreachable
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
 from mailha.site import devices
 from mailha.sync import peers
 
@@ -197,3 +198,11 @@ def test_failure_is_not_an_empty_answer(tmp_path):
         node.read(str(tmp_path))
     with pytest.raises(CommandFailed, match="no-such-program"):
         node.run(["no-such-program"], accept=(0, 1))
+
+
+def test_node_keeps_its_cluster_name_after_a_change_of_the_host_name():
+    machine = FakeMachine()
+    machine.files.put(peers.COROSYNC, b"node {\n name: alice\n}\nnode {\n name: bob.example\n}\n")
+    assert local(machine).name == os.uname().nodename.partition(".")[0]
+    machine.files.put(f"{peers.PEERS}/bob.example", b"")
+    assert local(machine).name == "alice"

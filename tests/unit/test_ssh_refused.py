@@ -35,4 +35,4 @@ def test_new_host_key_of_an_online_node_needs_no_new_machine(line):
 @pytest.mark.parametrize("stderr", [REFUSED, b"root@bob: Permission denied (publickey)."])
 def test_remedy_needs_no_root_login_which_a_pair_does_not_have(stderr):
     text = output_without_ssh(serving_pair(), "status --probe", stderr)
-    assert "run 'mailha setup' on the peer of bob" in text
+    assert "run 'mailha setup' on alice" in text

@@ -290,7 +290,8 @@ def facts_of(machine: Machine, node: str) -> Facts | str:
         return f"it did not answer within {FACTS_TIMEOUT:g} s, so it may be hung"
     except ChildFailed as error:
         return str(link.ssh_error(peers.find(machine, node),
-                                  error.stderr.decode("utf-8", "replace"))
+                                  error.stderr.decode("utf-8", "replace"),
+                                  peers.short_name(machine))
                    if error.stderr else error)
     return reason if node in machine.files.names(peers.PEERS) else ""
 

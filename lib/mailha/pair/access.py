@@ -78,7 +78,7 @@ def remedy_if_online(machine: Machine, address: str, reason: str) -> str:
         return ""
     if not others:
         return ""
-    remedy = link.ssh_error(peers.Peer(others[0], address), reason).remedy
+    remedy = link.ssh_error(peers.Peer(others[0], address), reason, here).remedy
     return f"{others[0]} is online in the cluster; {remedy}"
 
 

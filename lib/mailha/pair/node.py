@@ -20,6 +20,7 @@ from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, ChildRe
 from mailha.node.machine import Machine
 from mailha.pair import calls, ssh
 from mailha.pair.paths import BACKUP_SUFFIX
+from mailha.sync.peers import short_name
 from mailha.sync.ssh import close_shared
 
 TIMEOUT = 60.0
@@ -249,4 +250,4 @@ def _rewrite(machine: Machine, path: str, text: str) -> None:
 
 def local(machine: Machine) -> Node:
     """Return this machine as a node."""
-    return Node(machine, os.uname().nodename.partition(".")[0])
+    return Node(machine, short_name(machine))

@@ -305,7 +305,7 @@ class PeerLink:
                 f"{self.peer.address} leads to this node itself, not to {self.peer.node}",
                 remedy=f"give that name the fixed address of {self.peer.node} in /etc/hosts on "
                        "this node, and run 'mailha sync push'")
-        return ssh_error(self.peer, output)
+        return ssh_error(self.peer, output, peers.short_name(self._machine))
 
 
 def request_file(places: SyncPlaces, node: str) -> str:
@@ -313,7 +313,7 @@ def request_file(places: SyncPlaces, node: str) -> str:
     return f"{places.run_directory}/order-{node}"
 
 
-def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
+def ssh_error(peer: Peer, stderr: str, here: str = "this node") -> errors.Failed:
     """Return the error, with a remedy, for an ssh call that ended before mailha replied.
 
     ssh exits with 255 for every error, so only its messages show the cause. The messages matched
@@ -335,7 +335,7 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
     match = re.search(r"connect to (?:host|address) [^\n]* port \d+: ([^\n]*)", stderr)
     if match:
         return errors.Failed(f"cannot connect to {with_port}: {match[1].strip()}",
-                             remedy=_port_remedy(peer))
+                             remedy=_port_remedy(peer, here))
     if "UNPROTECTED PRIVATE KEY FILE" in stderr:
         return errors.Failed(f"ssh ignores the key {KEY} because other users can read it",
                              remedy=f"chmod 600 {KEY}")
@@ -346,7 +346,7 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
                              remedy=f"run 'passwd {USER}' on {peer.node}")
     if re.search(r"Permission denied \(|Too many authentication failures", stderr):
         return errors.Failed(f"{where} refuses the login as {USER} with the key {KEY}",
-                             remedy=f"{_pairing_remedy(peer)}; sshd must allow the login "
+                             remedy=f"{_pairing_remedy(peer, here)}; sshd must allow the login "
                                     "(PermitRootLogin forced-commands-only or prohibit-password)")
     if re.search(r"mailha: .*(not found|No such file or directory)", stderr):
         return errors.Failed(f"cannot run mailha on {where}: {_last_line(stderr)}",
@@ -357,17 +357,17 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
                          remedy="see the log of its SSH server")
 
 
-def _port_remedy(peer: Peer) -> str:
+def _port_remedy(peer: Peer, here: str) -> str:
     """Return what to do if a peer's SSH port is closed. Only the tasks read ssh_config."""
     options = f" --address {shlex.quote(peer.address)} --port PORT --own-port PORT"
     return (f"check that sshd runs on {peer.node}, and that no firewall blocks it. If its port has "
             f"changed, set 'Port' for 'Host {peer.address}' in /root/.ssh/config and "
-            + _pairing_remedy(peer, options))
+            + _pairing_remedy(peer, here, options))
 
 
-def _pairing_remedy(peer: Peer, options: str = "") -> str:
+def _pairing_remedy(peer: Peer, here: str, options: str = "") -> str:
     """Return how to pair again. Setup leaves no root login, which `mailha sync pair` needs."""
-    return (f"run 'mailha setup' on the peer of {peer.node} (in a cluster made by hand: "
+    return (f"run 'mailha setup' on {here} (in a cluster made by hand: "
             f"'mailha sync pair {shlex.quote(peer.node)}{options}')")
 
 

@@ -20,6 +20,7 @@ import binascii
 import hashlib
 import json
 import os
+import re
 import shlex
 from typing import Any, Callable, NamedTuple, Sequence
 
@@ -32,6 +33,7 @@ DIRECTORY = "/etc/mailha/sync"
 PEERS = f"{DIRECTORY}/peers"
 KEY = f"{DIRECTORY}/key"
 KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
+COROSYNC = "/etc/corosync/corosync.conf"
 
 FORMAT = 1
 SSH_PORT = 22
@@ -183,6 +185,20 @@ def node_name(machine: Machine) -> str:
     except errors.MailhaError:
         pass
     return check_node(os.uname().nodename)
+
+
+def short_name(machine: Machine) -> str:
+    """Return this node's name without its domain, and without asking Pacemaker.
+
+    The host name may have changed since setup. Then this is the node of the pair that is no peer.
+    """
+    host = os.uname().nodename.partition(".")[0]
+    nodes = re.findall(r"(?m)^\s*name:\s*([\w-]+)", machine.files.text(COROSYNC))
+    if len(nodes) != 2 or host.lower() in map(str.lower, nodes):
+        return host
+    paired = [name.partition(".")[0] for name in machine.files.names(PEERS)]
+    unpaired = [name for name in nodes if name not in paired]
+    return str(unpaired[0]) if len(unpaired) == 1 else host
 
 
 def offer(machine: Machine, node: str, release: str) -> PairingOffer:
