@@ -326,3 +326,11 @@ def test_directory_that_cannot_be_listed_is_named(saved, tmp_path, monkeypatch, 
     for warning in planned, counters._raise_folders(exchange, exchange.saved):
         assert ("/mail/anna (Input/output error)" in warning) if warns else not warning
     assert (exchange.mail / "bert/dovecot-uidlist").read_text() != UIDLIST
+
+
+def test_sudo_rule_of_the_site_is_taken_from_the_backup(saved):
+    rule, file = "web ALL=(vmail) /usr/bin/doveadm", "/etc/sudoers.d/web"
+    passwd = "web:x:33:33::/:/bin/false\nadmin:x:1000:1000::/home/admin:/bin/sh\n"
+    fill(saved, {"etc/passwd": passwd, "etc/group": "", file[1:]: f"admin ALL=ALL\n{rule}\n"})
+    assert ExtractedBackup(str(saved)).sudo_rules == {file: [rule]}
+    assert ExtractedBackup(str(saved), [file]).sudo_rules == {}

@@ -263,6 +263,8 @@ def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:
     units = [unit.name for unit in chain.from_iterable(facts.units.values())]
     units += companions.started_by_agents(cib)
     facts.needs = needs.collect(machine, cib, units, facts.files)
+    if facts.needs and facts.site.digest:
+        needs.add_site(machine, cib, facts.needs)
 
 
 def _add_next_start(machine: Machine, cib: Cib, facts: Facts) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Check that the standby still has the site's packages, stopped units and free ports.
+"""Check that the standby still has the site's packages and paths, stopped units and free ports.
 
 The active node is the measure. The rules are silent while the mail moves, and about a node whose
 release does not report these facts.
@@ -13,6 +13,8 @@ from typing import Collection, Iterator
 
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
+from mailha.check.needs import paths
+from mailha.check.node import Facts
 from mailha.check.ports import describe
 from mailha.check.site import SiteFacts
 from mailha.common.errors import join_names
@@ -28,6 +30,22 @@ def find_problems(situation: Situation, active_nodes: Collection[str]) -> Iterat
             used, present = situation.facts[active].site, situation.facts[standby].site
             if used.listed and not present.listed:  # the roles are still the same
                 yield from compare(used, present, active, standby)
+                yield from _paths(situation.facts[active], situation.facts[standby], standby)
+
+
+def _paths(active: Facts, standby: Facts, name: str) -> Iterator[Finding]:
+    used = active.needs.paths if active.needs else None
+    present = standby.needs.paths if standby.needs else None
+    # During an update, config-sync pauses, and each release has its own paths.
+    if used and present and not _is_updating(active.site, standby.site):
+        yield from paths.find_problems(
+            used, present, name, active.site.files, active.site.directories
+        )
+
+
+def _is_updating(used: SiteFacts, present: SiteFacts) -> bool:
+    common = used.installed.keys() & present.installed.keys() & set(used.listed)
+    return not common or any(used.installed[name] != present.installed[name] for name in common)
 
 
 def compare(used: SiteFacts, present: SiteFacts, active: str, standby: str) -> Iterator[Finding]:
@@ -47,9 +65,8 @@ def compare(used: SiteFacts, present: SiteFacts, active: str, standby: str) -> I
 
 
 def _packages(used: SiteFacts, present: SiteFacts, active: str, standby: str) -> Iterator[Finding]:
-    common = used.installed.keys() & present.installed.keys() & set(used.listed)
     # config-sync reports an unfinished update, which may also have renamed packages.
-    if not common or any(used.installed[name] != present.installed[name] for name in common):
+    if _is_updating(used, present):
         return
     missing = {*used.listed, *used.plugins} & (used.installed.keys() - present.installed.keys())
     if missing:

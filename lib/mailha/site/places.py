@@ -8,9 +8,11 @@ a directory that moves, so the search time does not depend on the amount of mail
 
 from __future__ import annotations
 
+import functools
 import glob
 import os
 import stat
+from contextlib import suppress
 from typing import Collection, Iterable
 
 from mailha.common import errors
@@ -54,6 +56,12 @@ _is_ignored = matcher(SYSTEM_DIRECTORIES + """
     /usr/share/bash-completion/completions/mailha
 """.split())
 """Matches node-local paths, generated caches, and the files that `make install` installs."""
+
+_GENERATED = ("/usr/share/doc", "/usr/share/man", "/usr/share/info",
+              "/usr/share/locale", "/usr/share/mime", "/usr/share/icons", "/usr/share/fonts",
+              "/usr/share/glib-2.0", "/usr/lib/locale", "/usr/lib/modules")
+_CACHE_SUFFIXES = (".pyc", ".cache", ".jsa")
+"""A package's file with such a name, or in such a directory, changes without the administrator."""
 
 _STANDARD_LOCAL_DIRECTORIES = frozenset(
     "bin etc games include lib lib64 libexec man sbin share src".split())
@@ -102,8 +110,12 @@ class SitePaths:
         self.files: list[str] = []
         self.pinned: list[str] = []
         self._relocated = relocated(machine, database)
+        self._searched: set[str] = set()
         self._search("/")
         self._add_server_backups(machine)
+        # The search has passed over the machine's directories, such as /usr/lib/jvm.
+        self.files += changed_files(machine, database, [
+            *self._searched, *self.directories, *taken, *kept, *foreign_mounts(machine)])
 
     def _add_server_backups(self, machine: Machine) -> None:
         """Add SERVER_BACKUPS. One that has a disk of its own must not move onto the mail disk."""
@@ -168,6 +180,7 @@ class SitePaths:
 
     def _add_file(self, path: str, status: os.stat_result) -> None:
         """Add a file or link that no package owns, or that differs from the packaged one."""
+        self._searched.add(path)
         if path in self._relocated:
             self.files.append(path)
         elif stat.S_ISLNK(status.st_mode):
@@ -198,6 +211,36 @@ class SitePaths:
         return stat.S_ISDIR(status.st_mode) and status.st_uid != 0 \
             and path not in self._database.owners and self._belongs_to_site(path) \
             and not _contains(path, self._programs)
+
+
+def changed_files(machine: Machine, database: PackageDatabase, skipped: Iterable[str]) -> list[str]:
+    """Return the files in /usr and /opt that differ from what the site's packages have installed.
+
+    skipped: files and directories that are not accessed.
+    """
+    closed, changed = {*skipped, *_GENERATED, "/usr/local"}, []
+
+    @functools.cache
+    def is_open(directory: str) -> bool:
+        if not directory:
+            return True
+        return directory not in closed and is_open(directory.rpartition("/")[0]) \
+            and not os.path.islink(machine.root + directory)
+
+    for path in database.owners:
+        is_software = path.startswith(("/usr/", "/opt/")) and not path.endswith(_CACHE_SUFFIXES)
+        if is_software and path not in closed and is_open(path.rpartition("/")[0]) \
+                and database.kinds(path) == {SITE}:
+            with suppress(OSError):
+                if database.is_modified(path, os.lstat(machine.root + path)):
+                    changed.append(path)
+    return sorted(changed)
+
+
+def foreign_mounts(machine: Machine) -> set[str]:
+    """Return the mount points that are no local disk. Their server may be down."""
+    points = {mount.mount_point for mount in mounts.mounts(machine) if not is_volume(mount)}
+    return points - {"/", "/usr", "/usr/local"}
 
 
 def relocated(machine: Machine, database: PackageDatabase) -> list[str]:

@@ -29,7 +29,7 @@ from mailha.services.contents import Contents
 from mailha.site.model import Pair
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
-from mailha.steps import host_names, skeleton
+from mailha.steps import host_names, named_paths, skeleton
 from mailha.steps.state import Uncommitted
 from mailha.sync import accounts, hooks, node_identity, own_files, safe_paths, selection
 from mailha.sync.scanning import FILE, Scan, Scanner
@@ -328,6 +328,7 @@ def copy(pair: Pair, site: Contents) -> str:
     if failures:
         warnings.append(f"warning: cannot create {errors.join_names(failures)}")
     standby.call(activate, timeout=SCAN_TIMEOUT)
+    warnings += named_paths.add(pair, site)
     return "\n".join(warnings)
 
 

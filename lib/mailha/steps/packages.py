@@ -31,6 +31,8 @@ FIREWALLS = ("nftables", "iptables")
 
 They belong to the machine and not to the site, so they would otherwise not be installed.
 """
+SUDO = "sudo"
+"""It belongs to the machine too, but the standby needs it for the rules of the site's accounts."""
 TIMEOUT = 4 * 3600.0
 
 _is_kernel = matcher(["linux-image*", "linux-modules*", "linux-generic*", "linux-virtual*",
@@ -135,6 +137,8 @@ def _required_packages(source: NodeSoftware, standby: NodeSoftware, needed: set[
     """Return the source node's packages that the standby must have."""
     pending = [name for name, package in source.packages.items()
                if package.kind != MACHINE and (name in needed or not package.automatic)]
+    if SUDO in needed and SUDO in source.packages:
+        pending.append(SUDO)
     required: set[str] = set()
     while pending:
         name = pending.pop()

@@ -94,6 +94,16 @@ def closed_parents(machine: Machine, paths: Sequence[str], shared: bool = False)
     return copies
 
 
+@remote("skeleton.directories")
+def directories(machine: Machine, paths: Sequence[str]) -> list[EmptyCopy]:
+    """Return those of the paths that are directories, each after its parent."""
+    copies = []
+    for path in sorted(paths):
+        with suppress(OSError), editor.locate(machine.root, path) as (directory, name):
+            copies.append(_describe(path, directory, name))
+    return [copy for copy in copies if stat.S_ISDIR(copy.mode)]
+
+
 def _describe(path: str, directory: int, name: str) -> EmptyCopy:
     file = f"/proc/self/fd/{directory}/{name}"
     status, user, group, attributes = os.lstat(file), "", "", {}

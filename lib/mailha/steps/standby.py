@@ -9,7 +9,7 @@ from mailha.common import errors
 from mailha.site.docker import engine
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
-from mailha.steps import docker, packages, units, users
+from mailha.steps import docker, packages, sudo_rules, units, users
 from mailha.steps.step import Step
 
 MAX_NAMES = 12
@@ -27,13 +27,17 @@ def standby_steps(
 
     conflicts: the standby's own units that listen on one of the site's ports.
     """
+    rules = sudo_rules.lacking(pair)
+    plugins = [*inventory.plugins, packages.SUDO] if rules else inventory.plugins
     steps: list[Step] = [
         units.GuardStandby(pair, conflicts),
         users.CreateUsers(pair.standby, pair.active, may_renumber=may_renumber),
         packages.InstallPackages(
-            pair.standby, pair.active, inventory.packages, inventory.reassigned, inventory.plugins
+            pair.standby, pair.active, inventory.packages, inventory.reassigned, plugins
         ),
     ]
+    if rules:
+        steps.append(sudo_rules.CopySudoRules(pair.standby, rules))
     if engine.is_mail_server(pair.site.contents):
         steps += map(docker.InstallNft, pair.nodes)
     return steps
@@ -42,7 +46,7 @@ def standby_steps(
 def standby_changes(
     pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (), *, may_renumber: bool = True
 ) -> list[tuple[str, str]]:
-    """Return the users and packages that the standby will get, as items to print.
+    """Return the users, packages and sudo rules that the standby will get, as items to print.
 
     conflicts: the standby's own units that listen on one of the site's ports.
 
@@ -50,8 +54,10 @@ def standby_changes(
     """
     docker.require_unused(pair.standby, pair.site.contents)
     accounts = users.plan(pair.active, pair.standby, may_renumber=may_renumber)
+    rules = sudo_rules.lacking(pair)
+    plugins = [*inventory.plugins, packages.SUDO] if rules else inventory.plugins
     software = packages.plan(
-        pair.active, pair.standby, inventory.packages, inventory.reassigned, inventory.plugins
+        pair.active, pair.standby, inventory.packages, inventory.reassigned, plugins
     )
     items = []
     if len(accounts.create) > MAX_NAMES:
@@ -70,6 +76,7 @@ def standby_changes(
         items.append(("  Installs", text if names[1:] else names[0]))
     if software.remove:
         items.append(("  Removes", " ".join(software.remove)))
+    items += [("  sudo", text) for text in sudo_rules.describe(pair.standby, rules)]
     if conflicts:
         items.append(("  Masks", f"{' '.join(conflicts)}, which would use a port of the site"))
     return items

@@ -15,6 +15,7 @@ from fake_pair.registry import on, program, remote, run_unchanged
 
 run_unchanged("users.create", "configuration.activate", "queue_mounts.require_no_link_of_user")
 run_unchanged("queue_mounts.read_label", "queue_mounts.write_label")
+run_unchanged("sudo_rules.read", "sudo_rules.missing", "sudo_rules.install")
 
 
 @on("new")
@@ -81,6 +82,7 @@ def empty_list(machine, **arguments):
 
 
 @remote("apt.repositories")
+@remote("named_paths.collect")
 @remote("configuration.bound_files")
 @remote("configuration.own_files")
 @remote("host_names.own_names")

@@ -134,10 +134,10 @@ def _used_by_files(service: ServiceSources) -> Iterator[tuple[str, str, str]]:
         for table, number in (USERS, file.uid), (GROUPS, file.gid):
             if number not in HUMAN_IDS:         # a person has merely edited the file
                 yield table, str(number), path
-        yield from ((table, word, path) for table, word in _settings(file) if NAME.fullmatch(word))
+        yield from ((table, word, path) for table, word in settings(file) if NAME.fullmatch(word))
 
 
-def _settings(file: ConfigurationFile) -> Iterator[tuple[str, str]]:
+def settings(file: ConfigurationFile) -> Iterator[tuple[str, str]]:
     """Yield the words that stand where a file would name a user or a group."""
     for line in file.lines:
         if file.path.startswith(f"{CRON}/") and (job := _CRON_USER.match(line)):

@@ -3,28 +3,39 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import Collection, Iterable, Iterator, Mapping
 
-from mailha.check.needs import accounts, interfaces, programs, sources
+from mailha.check.needs import accounts, interfaces, paths, programs, resolver, sources, sudo
 from mailha.check.needs.accounts import AccountFacts
 from mailha.check.needs.interfaces import InterfaceFacts
+from mailha.check.needs.paths import PathFacts
 from mailha.check.needs.programs import ProgramFacts
+from mailha.check.needs.sudo import SudoFacts
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import on_same_node
+from mailha.cluster.disks import filesystems
 from mailha.findings.finding import Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
+from mailha.services import contents
 
 
 @dataclass
 class NeedsFacts:
-    """The facts of one node. The interfaces are listed by resource."""
+    """The facts of one node. The interfaces are listed by resource.
+
+    paths, sudo: None in a pair without a site.
+    resolves: see resolver.collect().
+    """
 
     interfaces: dict[str, InterfaceFacts] = field(default_factory=dict)
     accounts: AccountFacts = field(default_factory=AccountFacts)
     programs: ProgramFacts = field(default_factory=ProgramFacts)
+    paths: PathFacts | None = None
+    sudo: SudoFacts | None = None
+    resolves: bool | None = None
 
 
 def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[str]
@@ -42,7 +53,18 @@ def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[st
                  if resource.identifier in names and not resource.is_stopped]
     service = sources.read(machine, cib, resources, units, files)
     return NeedsFacts(interfaces.collect(machine, resources), accounts.collect(machine, service),
-                      programs.collect(machine, service))
+                      programs.collect(machine, service), resolves=resolver.collect(machine))
+
+
+def add_site(machine: Machine, cib: Cib, facts: NeedsFacts) -> None:
+    """Add the facts of a pair that moves its whole site. Raises errors.Failed or OSError."""
+    site = contents.read(machine)
+    if any(unit.listens_on_any([resolver.PORT]) for unit in site.units):
+        facts.resolves = None       # the name server moves with the mail
+    facts.sudo = sudo.collect(machine, site)
+    search = paths.PathSearch(machine, site,
+                              [disk.value("directory").rstrip("/") for disk in filesystems(cib)])
+    facts.paths = replace(search.named(), changed=search.changed())
 
 
 def find_problems(facts: Mapping[str, NeedsFacts], active_nodes: Collection[str],
@@ -58,3 +80,7 @@ def find_problems(facts: Mapping[str, NeedsFacts], active_nodes: Collection[str]
             yield from accounts.find_problems(used.accounts, present.accounts, standby,
                                               compared_users)
             yield from programs.find_problems(used.programs, present.programs, active, standby)
+            if used.resolves and present.resolves is False:
+                yield resolver.finding(active, standby)
+            if used.sudo and present.sudo:
+                yield from sudo.find_problems(used.sudo, present.sudo, standby)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import stat
 from contextlib import suppress
 from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
@@ -17,6 +18,8 @@ from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site import address_move
 from mailha.site import units as site_units
+from mailha.site.packages import matcher
+from mailha.sync.node_identity import UNIT_DIRECTORY
 from mailha.sync.selection import select_site
 
 COMMANDS = ("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost")
@@ -34,6 +37,8 @@ LARGEST = 128 << 10
 MAX_FILES = 2000
 """The limit for each directory tree. A site may have a key or a table for each domain."""
 
+_is_leftover = matcher("*.bak *.orig *.old *.save *.dist *.sample *.example".split())
+
 
 class ConfigurationFile(NamedTuple):
     """A file with its owner, and its lines without comments."""
@@ -42,6 +47,7 @@ class ConfigurationFile(NamedTuple):
     uid: int
     gid: int
     lines: list[str]
+    is_script: bool = False
 
 
 class ServiceSources(NamedTuple):
@@ -74,15 +80,32 @@ def read(machine: Machine, cib: Cib, resources: Sequence[Resource], product_unit
     units = _show(machine, {*names, *product_units, *systemd_resources})
     triggered = " ".join(unit.get("Triggers", "") for unit in units).split()
     units += _show(machine, set(triggered) - {unit["Id"] for unit in units})
-    files = []
-    for path in dict.fromkeys(paths):
-        with suppress(OSError):         # a symbolic link, or just removed
-            files.append(_read_file(machine, path))
+    files = read_files(machine, paths)
     moving = [*site.mounts, *(disk.value("directory") for disk in disks.filesystems(cib))]
     commands = {resource.identifier: resource.value("command") for resource in resources
                 if resource.agent == address_move.AGENT}
     return ServiceSources(units, names, files, [path.rstrip("/") for path in moving if path],
                           _owners(machine, site) if site.mounts else {}, commands)
+
+
+def site_files(machine: Machine, site: Contents) -> list[ConfigurationFile]:
+    """Return the configuration of the site's packages, and that of its unpackaged units."""
+    tops = [*site.owned, "/usr/local/etc"]
+    for unit in site.units:
+        name = re.split(r"[.@]", unit.name)[0]
+        tops += [f"/etc/{name}", f"/etc/default/{name}", f"{UNIT_DIRECTORY}{unit.name}",
+                 f"{UNIT_DIRECTORY}{unit.name}.d"]
+    paths = _copied_paths(machine, site._replace(owned=list(dict.fromkeys(tops))))
+    return read_files(machine, (path for path in paths if not _is_leftover(path)))
+
+
+def read_files(machine: Machine, paths: Iterable[str]) -> list[ConfigurationFile]:
+    """Return the files that exist."""
+    files = []
+    for path in dict.fromkeys(paths):
+        with suppress(OSError):         # a symbolic link, or just removed
+            files.append(_read_file(machine, path))
+    return files
 
 
 def _owners(machine: Machine, site: Contents) -> dict[str, int]:
@@ -126,4 +149,5 @@ def _read_file(machine: Machine, path: str) -> ConfigurationFile:
     text = "" if b"\0" in data else data.decode("utf-8", "replace")
     lines = [line.partition("#")[0].strip() for line in text.splitlines()]
     return ConfigurationFile(path, status.st_uid, status.st_gid,
-                             [line for line in lines if line and not line.startswith((";", "//"))])
+                             [line for line in lines if line and not line.startswith((";", "//"))],
+                             text.startswith("#!"))

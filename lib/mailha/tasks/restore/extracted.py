@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 from typing import Any, Collection, Iterator
 
+from mailha.check.needs import sudo
 from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node import parents
@@ -107,6 +108,12 @@ class ExtractedBackup:
         if self.facts.closed:
             return closed_ports.file_text(self.facts.closed)
         return read_text(self.files, closed_ports.FILE)
+
+    @property
+    def sudo_rules(self) -> dict[str, list[str]]:
+        """The sudo rules of the site's accounts, by file. --ignore FILE leaves a file out."""
+        site = self.site._replace(machine=[*self.site.machine, *self.ignored])
+        return sudo.site_rules(self.files, site, self.facts.node)
 
     @property
     def is_readable_by_all(self) -> bool:

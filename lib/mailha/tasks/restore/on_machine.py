@@ -24,7 +24,7 @@ from mailha.services.contents import JOBS, MTA, RESTORED, Contents
 from mailha.site import observation, survey
 from mailha.site.docker import engine
 from mailha.site.places import ALWAYS_MOVING, is_volume, is_within
-from mailha.steps import configuration, queue_mounts, skeleton, units, users
+from mailha.steps import configuration, queue_mounts, skeleton, sudo_rules, units, users
 from mailha.steps.step import Step
 from mailha.sync import accounts
 from mailha.sync.account_files import administrators
@@ -69,6 +69,8 @@ class MachineRestore(Restore):
         if changes.renumber:
             yield f"These accounts get new ids: {', '.join(changes.renumber)}."
         yield from software.plan(self.machine, saved, self.record)
+        for text in sudo_rules.describe(self.node, saved.sudo_rules):
+            yield f"sudo, for the site's accounts: {text}"
         left = {*saved.site.machine, *saved.facts.software.get("snaps", ())}
         if left := left.union(*saved.site.local.values()):
             yield f"These belonged to a machine, and are not restored: {' '.join(sorted(left))}"
@@ -176,6 +178,7 @@ class MachineRestore(Restore):
         warnings = accounts.receive(machine, site, json.dumps(export))
         warnings += [f"warning: cannot close {failure}" for failure in failures]
         node.remove(accounts.FILE, accounts.BASE)
+        warnings += sudo_rules.install(machine, saved.sudo_rules)
         if node.exists(programs.TRUSTED_TABLE):  # any host with a node's old address could relay
             node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
         if node.has_program("locale-gen"):  # a database may need one of the site's locales

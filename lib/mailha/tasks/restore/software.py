@@ -33,6 +33,8 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
     requests["iputils-ping" if present.manager == "apt" else "iputils"] = ""
     if engine.is_mail_server(saved.site) or saved.closed_ports:
         requests["nftables"] = ""
+    if saved.sudo_rules and packages.SUDO not in present.packages:
+        requests[packages.SUDO] = ""
     record.packages = {name: requests[name] for name in requests if name not in saved.ignored}
     files = _repositories(saved, present.manager)
     if present.manager != "apt":

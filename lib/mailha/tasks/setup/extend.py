@@ -19,6 +19,7 @@ from mailha.site import render, survey, unstarted
 from mailha.site.patch import Patch
 from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.steps import cluster, config_sync, corosync, local_mail, units
+from mailha.steps.named_paths import AddNamedPaths
 from mailha.steps.retiring import DisableUnits
 from mailha.steps.standby import standby_steps
 from mailha.steps.step import Step
@@ -98,6 +99,7 @@ def _additions(extension: Extension, repairs: Sequence[Step]) -> list[Step]:
     if extension.converts:
         result.append(AddClientResources(pair))
     result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
+    result.append(AddNamedPaths(pair))
     if extension.converts or unfinished.read(pair.nodes, unfinished.CONVERSION):
         result.append(adoption.SwitchoverTest(pair))
     return result

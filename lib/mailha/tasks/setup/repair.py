@@ -26,6 +26,8 @@ EXTENDS = (
     catalog.SITE_FILE,
     catalog.SITE_SYSTEM_DATA,
     catalog.PACKAGE_MISSING,
+    catalog.PATH_MISSING,
+    catalog.SUDO_RULE,
     catalog.ADDRESS_OLD,  # change_questions completes the change first
     catalog.POSTFIX_MISSING,
     catalog.POSTFIX_QUEUE_STAYS,

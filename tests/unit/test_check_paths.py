@@ -1,0 +1,193 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the site's configuration names must exist on the standby, and so must a name server."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import replace
+
+import pytest
+from fake_machine import FakeMachine
+from test_site_inventory import Server
+
+from mailha.check import standby
+from mailha.check.needs import facts as needs
+from mailha.check.needs import paths, resolver
+from mailha.check.node import Facts, parse
+from mailha.check.site import SiteFacts
+from mailha.findings.effects import Takeover
+from mailha.findings.readiness import readiness
+from mailha.services.contents import Contents, SiteUnit
+from mailha.site import packages
+
+SITE = Contents(
+    units=[SiteUnit("filter.service", "services")],
+    owned=["/etc/redis"],
+    mounts={"/srv": "/disk/srv"},
+    machine=["/mnt/usb"],
+)
+CONF, STORE = "/etc/redis/redis.conf", "/usr/lib/jvm/jdk/lib/security/cacerts"
+
+
+@pytest.fixture
+def nodes(tmp_path, monkeypatch):
+    add = packages.PackageDatabase._add
+    monkeypatch.setattr(  # all packages were installed long ago
+        packages.PackageDatabase,
+        "_add",
+        lambda self, package, files: add(self, package._replace(installed=0), files),
+    )
+    servers = Server(tmp_path / "alice"), Server(tmp_path / "bob")
+    for server in servers:
+        server.install("jdk", STORE, "/usr/share/doc/jdk/README")
+        server.install("base", "/var/log/", "/var/cache/", "/var/backups/", "/var/tmp/", "/run/")
+    return servers
+
+
+def facts_of(server, **site):
+    search = paths.PathSearch(server.machine, SITE, ["/disk"])
+    found = needs.NeedsFacts(paths=replace(search.named(), changed=search.changed()))
+    site = SiteFacts(**{"installed": {"redis": "1"}, "listed": ["redis"], **site})
+    return parse(Facts("", 0, site=site, needs=found).to_json())
+
+
+def reported(alice, bob, **site):
+    findings = list(standby._paths(facts_of(alice, **site), facts_of(bob), "bob"))
+    assert bool(findings) == (readiness(findings, "bob").verdict is Takeover.DOUBTFUL)
+    return [finding.found for finding in findings]
+
+
+def configure(nodes, text, file=CONF):
+    for server in nodes:
+        server.put(file, text)
+
+
+@pytest.mark.parametrize(
+    "line, path, lacks",
+    [
+        ("log_path = /var/log/app/app.log", "/var/log/app/app.log", "/var/log/app"),
+        ("log_path = /var/log/app/mail-%Y", "/var/log/app/", "/var/log/app"),
+        ("ssl_cert = </root/.acme.sh/mail/cert.pem", "/root/.acme.sh/mail/cert.pem", ""),
+        ("maps = hash:/root/map, hash:/etc/map", "/root/map", ""),
+        ('key = "/root/my key"', "/root/my key", ""),
+        ("index = /var/cache/app/index/%u", "/var/cache/app/index/", "/var/cache/app"),
+        ("command = /usr/bin/procmail -a x", "/usr/bin/procmail", ""),
+    ],
+)
+def test_standby_without_a_named_path_does_not_count_as_ready(nodes, line, path, lacks):
+    alice, bob = nodes
+    configure(nodes, line)
+    bob.put("/usr/bin/")
+    assert reported(alice, bob) == []
+    alice.put(path)
+    assert reported(alice, bob) == [f"bob lacks {lacks or path}, which {CONF} names"]
+    bob.put(f"{lacks}/" if lacks else path)
+    assert reported(alice, bob) == []
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        "/etc/filter/settings.py",
+        "/etc/systemd/system/filter.service",
+        "/etc/cron.d/filter",
+        "/etc/included",
+    ],
+)
+def test_path_counts_in_any_file_of_the_site(nodes, file):
+    configure(nodes, "include /etc/included")
+    configure(nodes, "run >>/var/log/filter/out", file)
+    nodes[0].put("/var/log/filter/")
+    assert reported(*nodes) == [f"bob lacks /var/log/filter, which {file} names"]
+
+
+@pytest.mark.parametrize(
+    "link, target, lacks",
+    [("/etc/cert", "../root/cert", "/root/cert"), ("/root/link", "/etc/passwd", "/root/link")],
+)
+def test_link_and_its_target_are_needed(nodes, link, target, lacks):
+    configure(nodes, f"cert = {link}")
+    nodes[0].put("/root/cert")
+    for server in nodes if link.startswith("/etc/") else nodes[:1]:
+        (server.root / link[1:]).symlink_to(target)
+    assert reported(*nodes) == [f"bob lacks {lacks}, which {CONF} names"]
+
+
+@pytest.mark.parametrize(
+    "path",
+    """/run/app/socket /tmp/app/ /var/tmp/app/ /var/log/app.log /root/app.log /var/lib/misc/app.pid
+    /var/backups/all.sql /var/spool/postfix/etc/hosts /srv/www/ /disk/queue/ /mnt/usb/dumps/
+    /mnt/nas/dumps/ /etc/not-yet-copied /etc/ssh/key /root/.ssh/key /var/log/zabbix/agent.log
+    /var/lib/zabbix/ /backup/""".split(),
+)
+def test_path_that_only_the_active_node_needs_is_no_difference(nodes, path):
+    alice, bob = nodes
+    configure(nodes, f"setting = {path}")
+    alice.mount("/mnt/nas", "nfs4")
+    alice.install("zabbix-agent", "/var/lib/zabbix/")
+    alice.put(path)
+    assert reported(alice, bob) == []
+
+
+@pytest.mark.parametrize(
+    "file, text",
+    [
+        (CONF, "# key = /root/key"),
+        (CONF, "url = https://example.net/root/key"),
+        (f"{CONF}.bak", "key = /root/key"),
+        ("/etc/redis/hook", "#!/bin/sh\ntest -e /root/key"),
+        ("/etc/cron.d/dump", "@daily root dump >/root/key"),
+        ("/etc/monitoring/conf", "key = /root/key"),
+    ],
+)
+def test_path_outside_the_settings_is_no_difference(nodes, file, text):
+    configure(nodes, text, file)
+    nodes[0].put("/root/key")
+    assert reported(*nodes) == []
+
+
+def test_paths_are_not_compared_twice_or_between_releases(nodes):
+    alice, bob = nodes
+    configure(nodes, "directory /var/lib/app")
+    for server in nodes:
+        server.put("/var/lib/")
+    alice.put("/var/lib/app/")
+    assert reported(alice, bob)
+    assert not reported(alice, bob, directories=["/var/lib/app"])
+    assert not reported(alice, bob, installed={"redis": "2"})
+    earlier = replace(facts_of(bob), needs=needs.NeedsFacts())
+    assert not list(standby._paths(facts_of(alice), earlier, "bob"))
+
+
+def test_facts_have_no_part_of_a_secret(nodes):
+    configure(nodes, "password = /s3cret/x")
+    assert "s3cret" not in facts_of(nodes[1]).to_json()
+
+
+def test_changed_trust_store_does_not_stay_behind(nodes):
+    alice, bob = nodes
+    alice.put("/usr/share/doc/jdk/README", "notes")
+    assert alice.inventory().files == []
+    alice.put(STORE, "our authority")
+    assert alice.inventory().files == [STORE]
+    assert reported(alice, bob, files=[STORE]) == [f"bob lacks the changes to the packaged {STORE}"]
+    bob.put(STORE, "our authority")
+    assert reported(alice, bob, files=[STORE]) == []
+
+
+@pytest.mark.parametrize("active", [True, False, None])
+@pytest.mark.parametrize("other", [True, False, None])
+def test_standby_without_a_name_server_does_not_count_as_ready(active, other):
+    facts = {"alice": needs.NeedsFacts(resolves=active), "bob": needs.NeedsFacts(resolves=other)}
+    findings = list(needs.find_problems(facts, ["alice"], []))
+    is_doubtful = readiness(findings, "bob").verdict is Takeover.DOUBTFUL
+    assert is_doubtful == ((active, other) == (True, False))
+
+
+@pytest.mark.parametrize(
+    "answer, resolves", [({}, True), ({"stdout": b"failed\n"}, False), ({"takes": 99}, None)]
+)
+def test_lookup_that_does_not_end_is_unknown(answer, resolves):
+    machine = FakeMachine()
+    machine.children.answer([sys.executable], **answer)
+    assert resolver.collect(machine) is resolves
