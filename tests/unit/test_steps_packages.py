@@ -36,6 +36,12 @@ def test_machine_packages_stay_except_dependencies_and_firewall() -> None:
         "fail2ban": "1", "whois": "1", "rsync": "", "kmod": "", "nftables": ""}
 
 
+def test_sudo_is_installed_only_for_the_rules_of_the_site() -> None:
+    source = software(sudo=package("sudo", kind=MACHINE))
+    assert select(source, software(), set()) == {}
+    assert select(source, software(), set(), [packages.SUDO]) == {"sudo": ""}
+
+
 def test_only_needed_packages_and_their_siblings_change_version() -> None:
     source = software(core=package("dovecot"), imapd=package("dovecot"), curl=package("curl"))
     standby = software(core=package("dovecot", "2"), imapd=package("dovecot", "2"),
