@@ -7,6 +7,7 @@ Each test builds on the ones before it.
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 import pytest
 
@@ -24,6 +25,8 @@ from waiting import wait_for
 from whole_sites import sh, succeeds, words
 
 pytestmark = pytest.mark.release
+
+MANUAL = Path(__file__).resolve().parents[2] / "docs/addresses.md"
 
 OLD6, NEW6, UNUSED6, OUTSIDE6 = (f"2001:db8::{number}" for number in (100, 12, 102, 1))
 ADDED = LAN.address(103)
@@ -117,7 +120,8 @@ def test_address_is_removed_as_the_manual_says(lab):
     master = sh(lab, "alice", "pgrep -x master")
     refusal = words(set_up_unattended(lab, ANSWERS[-1]))
     [resource] = re.findall(r"delete the resource (\S+)", refusal)
-    sh(lab, "alice", f"crm configure delete --force {resource}; crm_resource --wait")
+    [command] = re.findall(r"cibadmin --delete-all .*\n.*", MANUAL.read_text())
+    sh(lab, "alice", f"name={resource}; {command}; crm_resource --wait")
     assert set_up_unattended(lab, ANSWERS[-1]).returncode == 0
     assert not holders(lab, ADDED) and healthy(lab) == "alice"
     assert sh(lab, "alice", "pgrep -x master") == master
