@@ -14,8 +14,6 @@ PROSE_WIDTH = 80
 COMMAND_WIDTH = 100
 """The columns of a command, of quoted output, and of a row of a table."""
 
-NOT_YET_WRAPPED = ["CONTRIBUTING.md", "docs/benchmarks.md", "docs/clients.md", "docs/lab.md"]
-
 PAGES = [
     str(path.relative_to(CHECKOUT))
     for pattern in ("*.md", "docs/*.md", "examples/**/*.md")
@@ -50,7 +48,7 @@ def too_wide(text: str) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if page not in NOT_YET_WRAPPED])
+@pytest.mark.parametrize("page", PAGES)
 def test_page_fits_a_terminal(page: str) -> None:
     assert too_wide((CHECKOUT / page).read_text()) == []
 
