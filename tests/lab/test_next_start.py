@@ -30,6 +30,13 @@ RESTART = {
     "doveadm service status",
 }
 
+SECOND_POSTFIX = """
+postmulti -e init; postmulti -I postfix-out -e create; postmulti -i postfix-out -e enable
+postconf -c /etc/postfix-out master_service_disable=smtp/inet
+echo '2526 inet n - n - - smtpd' >>/etc/postfix-out/master.cf
+systemctl start postfix@postfix-out
+"""
+
 
 def smtpd(name, program="smtpd"):
     return "postfix", f"echo '{name} inet n - y - - {program}' >>/etc/postfix/master.cf"
@@ -105,6 +112,15 @@ def test_misspelt_program_in_master_cf_is_named(alice):
     """Postfix starts, but serves no client on that port."""
     [problem], _ = judge(alice, *smtpd("2525", program="smptd"))
     assert problem["is_certain"] and problem["reason"].endswith("/smptd does not exist")
+
+
+def test_port_of_a_second_postfix_is_no_conflict(alice):
+    alice.sh(SECOND_POSTFIX)
+    assert alice.sh("ss -Hltn sport = 2526") and problems(alice) == []
+    alice.sh("echo 'smpts inet n - n - - smtpd' >>/etc/postfix-out/master.cf")
+    [problem] = problems(alice)
+    alice.sh("systemctl stop postfix@postfix-out; cp -a /root/postfix /etc")
+    assert "smpts" in problem["reason"] and "/etc/postfix-out/master.cf" in problem["remedy"]
 
 
 def test_unit_whose_program_was_deleted_is_named(alice):

@@ -31,10 +31,12 @@ _POSTFIX_HOSTS = {"all": sockets.ANY_ADDRESS, "loopback-only": "localhost"}
 class StartNeeds:
     """What one configuration names.
 
+    daemon: the name of the processes that hold the listeners.
     listeners: each host and port. The port is a name only if no number is known for it.
     """
 
     source: str
+    daemon: str
     listeners: list[tuple[str, str]] = field(default_factory=list)
     paths: list[str] = field(default_factory=list)
     users: list[str] = field(default_factory=list)
@@ -44,7 +46,7 @@ class StartNeeds:
 def _of_postfix(machine: Machine, unit: Unit, timeout: float) -> Iterator[StartNeeds]:
     for instance in instances.running(machine):
         settings = instance.settings
-        needs = StartNeeds(f"{instance.directory}/master.cf or inet_interfaces")
+        needs = StartNeeds(f"{instance.directory}/master.cf or inet_interfaces", "master")
         for service, row in instance.services.items():
             name, _, kind = service.rpartition("/")
             if kind != "inet" or is_disabled(name, settings.get("master_service_disable", "")):
@@ -60,7 +62,7 @@ def _of_postfix(machine: Machine, unit: Unit, timeout: float) -> Iterator[StartN
 def _of_dovecot(machine: Machine, unit: Unit, timeout: float) -> Iterator[StartNeeds]:
     if any("-c" in command for command in unit.commands):
         return  # doveconf would read another file
-    settings, needs = doveconf.read(machine, timeout), StartNeeds("/etc/dovecot")
+    settings, needs = doveconf.read(machine, timeout), StartNeeds("/etc/dovecot", "dovecot")
     for service in settings.started_services():
         for _, hosts, port in settings.open_ports(service):
             needs.listeners += [(host, str(port)) for host in hosts]
@@ -75,15 +77,19 @@ def _of_dovecot(machine: Machine, unit: Unit, timeout: float) -> Iterator[StartN
 
 
 def _of_exim(machine: Machine, unit: Unit, timeout: float) -> Iterator[StartNeeds]:
+    program = unit.name.removesuffix(".service")
+    if any("-oX" in process.arguments for process in machine.processes.find_named([program])):
+        return  # this option replaces the configured listeners
+
     def read_list(option: str) -> list[str]:
-        command = [unit.name.removesuffix(".service"), "-n", "-bP", option]
+        command = [program, "-n", "-bP", option]
         text = os.fsdecode(machine.children.run(command, timeout=timeout).stdout).strip()
         separator, text = (text[1], text[2:]) if text.startswith("<") else (":", text)
         # A doubled separator stands for itself.
         items = text.replace(2 * separator, "\0").split(separator)
         return [item.replace("\0", separator).strip() for item in items]
 
-    needs = StartNeeds("daemon_smtp_ports or local_interfaces")
+    needs = StartNeeds("daemon_smtp_ports or local_interfaces", program)
     ports = [str(port_number(name, "") or name) for name in read_list("daemon_smtp_ports") if name]
     for host in filter(sockets.canonical, read_list("local_interfaces")):
         needs.listeners += [(host, port) for port in ports]
@@ -107,7 +113,7 @@ def find_missing(machine: Machine, unit: Unit, timeout: float) -> Iterator[error
     for needs in READERS[unit.name](machine, unit, timeout):
         remedy = f"correct {needs.source}"
         for host, port in dict.fromkeys(needs.listeners):
-            if problem := _listener_problem(machine, unit, host, port, timeout):
+            if problem := _listener_problem(machine, needs.daemon, host, port, timeout):
                 yield errors.NotAllowedHere(problem, remedy=remedy)
         for path in dict.fromkeys(needs.paths):
             if path.startswith("/") and not machine.files.exists(path):
@@ -139,7 +145,7 @@ def _unknown(names: list[str], look_up: Callable[[str], object]) -> Iterator[str
                 yield name
 
 
-def _listener_problem(machine: Machine, unit: Unit, host: str, port: str, timeout: float) -> str:
+def _listener_problem(machine: Machine, daemon: str, host: str, port: str, timeout: float) -> str:
     if not port.isdigit() or int(port) > 65535:
         return f"it must listen on the unknown port {port}"
     addresses, local = [host], machine.sockets.local_addresses()
@@ -152,17 +158,20 @@ def _listener_problem(machine: Machine, unit: Unit, host: str, port: str, timeou
         family = "ipv6" if ":" in address else "ipv4"
         binds_any = read_sys_file(machine, f"/proc/sys/net/{family}/ip_nonlocal_bind") == "1"
         if binds_any or sockets.is_local(address, local):
-            return _conflict(machine, unit, address, int(port))
+            return _conflict(machine, daemon, address, int(port))
     return f"it must listen on {host} port {port}, which is not an address of this node"
 
 
-def _conflict(machine: Machine, unit: Unit, address: str, port: int) -> str:
+def _conflict(machine: Machine, daemon: str, address: str, port: int) -> str:
     """Name a port that has been added to the configuration, and that another service has."""
     on_port = [listener for listener in machine.sockets.listeners() if listener.port == port]
     if not any(sockets.listens(listener, address, port) for listener in on_port):
         return ""
     inodes = {listener.inode for listener in on_port}
-    for pid in machine.cgroups.processes(unit.control_group):
-        if machine.sockets.owned_inodes(pid, inodes) & inodes:
+    processes = machine.processes.find_named([daemon])
+    if not processes:
+        return ""  # the server runs under another name, so its ports are unknown
+    for process in processes:
+        if machine.sockets.owned_inodes(process.pid, inodes) & inodes:
             return ""
     return f"it must listen on port {port}, which another program uses"
