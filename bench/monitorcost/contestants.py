@@ -166,6 +166,10 @@ CYRUS_STORAGE = Direct("ocf:mailha:cyrus-storage monitor", (agent(
     "mailha", "cyrus-storage", "server1_storage", imapd_conf=f"{CYRUS_ROOT}/etc/imapd.conf"),),
     TURNS)
 
+CLIENTS = Direct("ocf:mailha:clients monitor", (agent(
+    "mailha", "clients", "server1_wake", part="wake", directory=CYRUS_ROOT,
+    addresses=CYRUS_ADDRESS),), TURNS)
+
 
 def is_active(units: Sequence[str]) -> Direct:
     """Return the candidate that only queries systemd, once for each unit."""
@@ -198,5 +202,5 @@ def bluemind_field(disk: Direct, units: Sequence[str]) -> Field:
 
 def cyrus_field(disk: Direct, units: Sequence[str]) -> Field:
     """Return the candidates for one Cyrus instance. disk: its filesystem(). units: its services."""
-    return Field((BARE, disk, CYRUS, CYRUS_DEEP, CYRUS_STORAGE, is_active(units)), disk,
-                 (CYRUS, CYRUS_STORAGE), (CYRUS_DEEP,))
+    return Field((BARE, disk, CYRUS, CYRUS_DEEP, CYRUS_STORAGE, CLIENTS, is_active(units)), disk,
+                 (CYRUS, CYRUS_STORAGE, CLIENTS), (CYRUS_DEEP,))

@@ -16,7 +16,7 @@ from twonode.enter import CommandFailed
 from twonode.lab import Lab
 
 from monitorcost import node
-from monitorcost.contestants import CYRUS, CYRUS_STORAGE, filesystem
+from monitorcost.contestants import CLIENTS, CYRUS, CYRUS_STORAGE, filesystem
 
 SERVER = SERVERS[0]
 USERS = 100
@@ -60,7 +60,9 @@ def running(progress: Callable[[str], None]) -> Iterator[Tuple[Lab, List[str]]]:
             lab.execute(node.NODE, ["/bin/sh", "-eu"], input=MOUNT, timeout=60)
             node.act(lab, CYRUS_STORAGE, "start")
             node.act(lab, CYRUS, "start")
-            lab.execute(node.NODE, COME, timeout=30)
+            node.act(lab, CLIENTS, "start")
+            # ocf:mailha:clients lists only the connections of other machines.
+            lab.execute(lab.plan.nodes[1], COME, timeout=30)
             lab.execute(node.NODE, COUNT, timeout=120)
         except CommandFailed as error:
             raise node.BenchFailed(str(error)) from error
