@@ -28,7 +28,7 @@ def standby_steps(
     conflicts: the standby's own units that listen on one of the site's ports.
     """
     rules = sudo_rules.lacking(pair)
-    plugins = [*inventory.plugins, packages.SUDO] if rules else inventory.plugins
+    plugins = _plugins(inventory, rules)
     steps: list[Step] = [
         units.GuardStandby(pair, conflicts),
         users.CreateUsers(pair.standby, pair.active, may_renumber=may_renumber),
@@ -43,6 +43,11 @@ def standby_steps(
     return steps
 
 
+def _plugins(inventory: Inventory, rules: sudo_rules.Rules) -> list[str]:
+    """Return the site's plugins, and sudo if the standby gets rules for it."""
+    return [*inventory.plugins, packages.SUDO] if rules else inventory.plugins
+
+
 def standby_changes(
     pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (), *, may_renumber: bool = True
 ) -> list[tuple[str, str]]:
@@ -55,7 +60,7 @@ def standby_changes(
     docker.require_unused(pair.standby, pair.site.contents)
     accounts = users.plan(pair.active, pair.standby, may_renumber=may_renumber)
     rules = sudo_rules.lacking(pair)
-    plugins = [*inventory.plugins, packages.SUDO] if rules else inventory.plugins
+    plugins = _plugins(inventory, rules)
     software = packages.plan(
         pair.active, pair.standby, inventory.packages, inventory.reassigned, plugins
     )
