@@ -114,6 +114,17 @@ def test_timeout_and_unclear_failure_are_unknown(answer):
     assert not problem.is_certain and "secret" not in problem.reason
 
 
+def test_missing_program_is_reported_and_a_hung_disk_does_not_hold_the_check():
+    machine = FakeMachine()
+    properties = {"sub": "running", "commands": [["/srv/mail/bin/filter"]]}
+    machine.systemd.add("filter.service", FakeUnit(active="active", properties=properties))
+    [problem] = collect(machine, "filter")
+    assert problem.is_certain and problem.reason == "/srv/mail/bin/filter does not exist"
+    machine.children.hanging.add("*")
+    [problem] = collect(machine, "filter")
+    assert not problem.is_certain and "timed out" in problem.reason
+
+
 @pytest.mark.parametrize("name, is_certain", [("own.conf", False), ("zz-mailha.conf", True)])
 def test_failure_without_the_administrators_variables_is_unknown(name, is_certain):
     drop_in = f"/etc/systemd/system/opendkim.service.d/{name}"

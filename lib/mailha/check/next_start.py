@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import json
+import os
 from dataclasses import dataclass
 from typing import Callable, Iterable, Iterator, Mapping
 
@@ -86,8 +87,12 @@ def _test_needs(machine: Machine, unit: Unit, timeout: float) -> None:
 
 
 def _test_program(machine: Machine, unit: Unit, timeout: float) -> None:
-    """Look for the program of a unit. Raises errors.NotAllowedHere."""
-    if program := start_needs.missing_program(machine, unit):
+    """Look for the program of a unit. Raises the same errors as config_tests.run()."""
+
+    def search() -> bytes:  # in a child, because the program may be on a disk that hangs
+        return os.fsencode(start_needs.missing_program(machine, unit))
+
+    if program := os.fsdecode(machine.children.bounded(search, timeout=timeout)):
         raise errors.NotAllowedHere(
             f"{program} does not exist", remedy=f"install it again, or correct {unit.name}"
         )
