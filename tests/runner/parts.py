@@ -48,18 +48,19 @@ ANYWHERE = (
 """The files of tests/contract that run in a container without rights."""
 
 GATE = (
+    # Setup, upgrades and restores.
+    ("tests/lab/test_update_release.py", "bookworm"),
+    ("tests/lab/test_journey_previous.py", "bookworm"),
+    ("tests/lab/test_site_town.py", "bookworm"),
+    ("tests/lab/test_restore.py", "bookworm"),
+    ("tests/lab/test_bluemind_cluster.py", "bookworm"),
     # A real DRBD. On two cores nothing starts next to these two, and only one pair after them.
     ("tests/lab/test_journey_drbd.py", "bookworm"),
     ("tests/lab/test_kernels.py", "bookworm"),
-    # Setup, upgrades and restores.
+    # Power cuts during setup, and what earlier releases have stored.
     ("tests/lab/test_site_power_cuts.py", "bookworm"),
-    ("tests/lab/test_update_release.py", "bookworm"),
-    ("tests/lab/test_journey_previous.py", "bookworm"),
-    ("tests/lab/test_restore.py", "bookworm"),
-    ("tests/lab/test_site_town.py", "bookworm"),
     ("tests/lab/test_restore_first_release.py", "bookworm"),
     ("tests/lab/test_update_by_previous.py", "bookworm"),
-    ("tests/lab/test_bluemind_cluster.py", "bookworm"),
     # What a power cut or the copy of the configuration could damage.
     ("tests/lab/test_dovecot_power_cuts.py", "bookworm"),
     ("tests/lab/test_sync_losses.py", "bookworm"),
@@ -70,8 +71,8 @@ GATE = (
 )
 """The jobs of `release`, which guard mail and stored formats: a whole file, and its Debian release.
 
-They start in this order, the long ones first. Together they should take less than two and a half
-hours on two cores.
+They start in this order. A fix voids all verdicts, so the files that depend on the most code come
+first, and then the longest. Together they should take less than two and a half hours on two cores.
 """
 
 KERNELS = ("kernels*", "journey_drbd")
