@@ -219,7 +219,7 @@ fi
 %{_mandir}/man8/pacemaker-why.8*
 
 %changelog
-* Fri Jan 01 2027 mailha maintainers <maintainers@mailha.invalid> - 1.3.0-1
+* Sat Jan 02 2027 mailha maintainers <maintainers@mailha.invalid> - 1.3.0-1
 - See CHANGELOG.md.
 
 * Fri Jan 01 2027 mailha maintainers <maintainers@mailha.invalid> - 1.2.0-1
