@@ -65,6 +65,7 @@ install:
 	$(INSTALL) -m 0755 $(programs) $(DESTDIR)$(SBINDIR)
 	for unit in $(units); do \
 	    $(INSTALL) -D -m 0644 $$unit $(DESTDIR)$(UNITDIR)/$${unit#units/} || exit 1; done
+	if [ -z "$(DESTDIR)" ] && [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 	$(INSTALL) -D -m 0644 completions/mailha $(DESTDIR)$(COMPLETIONDIR)/mailha
 	[ $(PREFIX) != /usr ] || [ -e $(DESTDIR)$(NEEDRESTART) ] || \
 	    $(INSTALL) -D -m 0644 examples/nodes/needrestart.conf $(DESTDIR)$(NEEDRESTART)

@@ -35,6 +35,8 @@ setup(
     data_files=[
         ("lib/ocf/resource.d/mailha", glob("agents/*")),
         ("lib/systemd/system", glob("units/mailha-*")),
+        ("lib/systemd/system/resource-agents-deps.target.d",
+         glob("units/resource-agents-deps.target.d/*")),
         ("lib/systemd/system/sbd.service.d", glob("units/sbd.service.d/*")),
         *tree("completions/*", "share/bash-completion"),
         *tree("examples/**", "share/doc/mailha"),

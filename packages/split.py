@@ -37,7 +37,13 @@ OTHER_FILES = (
 )
 """The package, and patterns for the installed paths. The first match counts."""
 
-OWN_DIRECTORIES = {"mailha", "needrestart", "bash-completion", "sbd.service.d"}
+OWN_DIRECTORIES = {
+    "mailha",
+    "needrestart",
+    "bash-completion",
+    "sbd.service.d",
+    "resource-agents-deps.target.d",
+}
 """An RPM owns these directories and those below them, because none of its dependencies does."""
 
 

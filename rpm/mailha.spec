@@ -157,6 +157,12 @@ if [ -e %{library}/__init__.py ] && [ ! -e %{library}.previous/in-use ]; then
         touch %{library}.previous/in-use
 fi
 
+%post -n resource-agents-%{name}
+# The next shutdown must already stop the cluster before the storage. This restarts nothing.
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload || :
+fi
+
 %posttrans common
 # The copy stays until the next upgrade, because a running program may still load from it.
 rm -f %{library}.previous/in-use

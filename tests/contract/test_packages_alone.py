@@ -41,6 +41,15 @@ def test_resource_agents_work_without_the_tool(machine):
     assert "passed all tests" in run_autopkgtest(machine, "resource-agents")
 
 
+def test_cluster_stops_before_the_storage_without_the_tool(machine):
+    dump = "SYSTEMD_LOG_LEVEL=debug systemd-analyze verify --man=no {} 2>/dev/null"
+    target = shell(machine, dump.format("resource-agents-deps.target")).stdout
+    assert "After: open-iscsi.service" in target and "After: blk-availability.service" in target
+    assert machine.path("/usr/lib/systemd/system/mailha-storage-timeout.timer").exists()
+    pacemaker = shell(machine, dump.format("pacemaker.service")).stdout
+    assert "After: resource-agents-deps.target" in pacemaker
+
+
 def test_commands_of_the_agents_and_their_units_are_installed(machine):
     listed = re.findall(r"(?m)^  ([a-z][a-z-]+)  ", shell(machine, "mailha --help").stdout)
     units = shell(machine, "cat /usr/lib/systemd/system/mailha-*").stdout

@@ -43,6 +43,7 @@ UNIT_TEXT = f"""\
 Description=Disk, directories and address of the mail site
 Wants=network-online.target
 After=network-online.target remote-fs.target iscsi.service open-iscsi.service multipathd.service
+After=blk-availability.service
 
 [Service]
 Type=oneshot
