@@ -148,8 +148,8 @@ def test_directory_keeps_its_mount_options_and_its_old_files_are_reported(machin
     bob.write(contents.FILE, pair.site.contents.to_json())
     bob.sh(f"mkdir {MOUNT_POINT}; mount -o noatime /dev/san {MOUNT_POINT}; {SITE_MOUNTS} start")
     assert bob.read(MESSAGE) == "mail"
-    assert bob.sh("findmnt -no VFS-OPTIONS /var/vmail") == "rw,nosuid,nodev,noexec,noatime"
-    assert bob.sh("findmnt -no VFS-OPTIONS /srv") == "rw,noatime"
+    assert bob.sh("findmnt -t ext4 -no VFS-OPTIONS /var/vmail") == "rw,nosuid,nodev,noexec,noatime"
+    assert bob.sh("findmnt -t ext4 -no VFS-OPTIONS /srv") == "rw,noatime"
     assert not bob.path("/etc/local").exists(), "a user's link was followed"
     bob.sh(f"{SITE_MOUNTS} monitor; {SITE_MOUNTS} stop; umount {MOUNT_POINT}")
 

@@ -303,7 +303,7 @@ class FakeChildren:
         raise AssertionError("the fake machine has no background; use tests/contract")
 
     def spawn_detached(self, argv: Sequence[str], *, environment: Mapping[str, str],
-                       output: Optional[str] = None) -> int:
+                       output: Optional[str] = None, directory: str = "/") -> int:
         self.spawned.append((list(argv), dict(environment), output))
         program = self.programs.get(argv[0])
         if program is None:

@@ -31,6 +31,9 @@ start mounts the directories that are not mounted yet. Network mounts and other 
 the machine stay visible below a directory that moves. Stale mbox lock files in /var/mail are
 removed. A directory gets the options, such as nosuid, that the list has for it.
 
+Below each mount lies an empty and full tmpfs, mailha-barrier, which a sleep process keeps busy.
+If anything unmounts the directory, deliveries are deferred, and do not go to the node's own disk.
+
 If config-sync has not just updated this node, start then gets the changes that the former active
 node has not sent. It waits at most 20 seconds for that node, and succeeds without it. These
 changes, most of them in /etc, stay after a stop; 'mailha sync restore' recovers a replaced file.
@@ -38,7 +41,7 @@ changes, most of them in /etc, stay after a stop; 'mailha sync restore' recovers
 monitor reads the mount table, and fails if a directory is no longer mounted.
 
 stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM
-and, after kill_after, SIGKILL. Nothing is unmounted lazily.</longdesc>
+and, after kill_after, SIGKILL. The mail disk is never unmounted lazily.</longdesc>
 <shortdesc lang="en">Mounts the directories of a mail site from the mail disk</shortdesc>
 <parameters>
 <parameter name="kill_after" required="0" reloadable="1">

@@ -208,11 +208,12 @@ class Children:
                 _run_in_child(run_function, nowhere.fileno(), timeout)
 
     def spawn_detached(self, argv: Sequence[str], *, environment: Mapping[str, str],
-                       output: str | None = None) -> int:
+                       output: str | None = None, directory: str = "/") -> int:
         """Start a daemon in a new session, with exactly the given environment, and return its pid.
 
         output: the file to append its stdout and stderr to (created with mode 0640); by default,
             /dev/null.
+        directory: its working directory.
 
         Returns as soon as the program has been executed. Raises ChildMissing or ChildFailed.
         """
@@ -222,7 +223,7 @@ class Children:
                              | os.O_NOFOLLOW | os.O_CLOEXEC, 0o640)
             try:
                 child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=target,
-                                         stderr=target, env=dict(environment), cwd="/",
+                                         stderr=target, env=dict(environment), cwd=directory,
                                          umask=0o022, start_new_session=True)
             finally:
                 os.close(target)

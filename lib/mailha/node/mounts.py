@@ -25,6 +25,9 @@ MAX_SIZE = 32 * 1024 * 1024
 DELETED = "//deleted"
 """The suffix that the kernel appends to a removed path."""
 
+BARRIER = "mailha-barrier"
+"""The source of the tmpfs below each directory of the site; see mailha.site.barriers."""
+
 
 class MountTableDamaged(errors.Failed):
     """The kernel's mount table cannot be read or parsed."""
@@ -93,6 +96,9 @@ class MountTable:
 
     text: the content of a mountinfo file.
 
+    barriers: the directories that have a barrier. It holds no data, so it counts as no mount.
+    on_barriers: those of them that have a mount on top of the barrier.
+
     Use the same table for several lookups to get consistent results.
 
     A longest-prefix search would be wrong: a mount on /srv hides an older mount on /srv/mail, which
@@ -104,10 +110,27 @@ class MountTable:
     def __init__(self, text: bytes) -> None:
         self._lines: dict[str, list[bytes]] = {}
         self._mounts: dict[str, list[Mount]] = {}       # cache of parsed lines
-        for line in filter(None, text.split(b"\n")):
+        self.barriers: set[str] = set()
+        self.on_barriers: set[str] = set()
+        for line in self._without_barriers(text.split(b"\n")):
             fields = line.split(b" ", 5)
             point = _unescape(fields[4]) if len(fields) > 5 else ""
             self._lines.setdefault(point, []).append(line)
+
+    def _without_barriers(self, lines: list[bytes]) -> Iterator[bytes]:
+        """Yield the other lines. A mount on a barrier gets the barrier's parent."""
+        mark, barriers = f" - tmpfs {BARRIER} ".encode(), {}
+        for barrier in [Mount(line) for line in lines if mark in line]:
+            barriers[b"%d" % barrier.identifier] = barrier
+            self.barriers.add(barrier.mount_point)
+        for line in lines:
+            identifier, _, rest = line.partition(b" ")
+            parent, _, rest = rest.partition(b" ")
+            if parent in barriers:
+                self.on_barriers.add(barriers[parent].mount_point)
+                yield b"%s %d %s" % (identifier, barriers[parent].parent, rest)
+            elif line and identifier not in barriers:
+                yield line
 
     def __iter__(self) -> Iterator[Mount]:
         """Yield all mounts. Raises MountTableDamaged."""

@@ -16,6 +16,7 @@ source_mounts       the bind mounts and mount options of the site's directories 
 originals           those directories after the move, as *.before-mailha
 disk_parents        the access to their parents on the mail disk
 mounts_agent        ocf:mailha:site-mounts
+barriers            what lies below its mounts
 services_agent      ocf:mailha:site-services
 docker/             a mail server in Docker
 unit_guards         the systemd drop-ins that keep the site's units from starting on the standby

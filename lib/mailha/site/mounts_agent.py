@@ -21,6 +21,7 @@ from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable, is_at_or_below
 from mailha.services import contents
+from mailha.site import barriers
 from mailha.sync import freshness
 
 DIRECTORY = "/run/mailha/site-mounts"
@@ -109,6 +110,10 @@ def _mount(call: Call, machine: Machine, directory: str, source: str,
                 "-delete")
         except ChildFailed as error:
             call.log.warning(f"stale locks may be left in {directory}: {error.reason}")
+    try:
+        barriers.add(machine, directory, call.time_left())
+    except ChildFailed as error:
+        call.log.warning(f"{directory} is writable if it gets unmounted: {error.reason}")
     run("mount", "--rbind", source, directory)
 
 
@@ -134,6 +139,10 @@ def stop(call: Call, machine: Machine) -> None:
             _signal_users(call, machine, busy, signal.SIGKILL if is_late else signal.SIGTERM)
             machine.clock.sleep(RETRY_INTERVAL if busy else 0)
     try:
+        barriers.remove(machine, sources, max(1.0, call.time_left()))
+    except errors.MailhaError as error:
+        call.log.warning(str(error))
+    try:
         if machine.files.exists(resource_path(DIRECTORY, call.resource)):
             machine.files.remove(resource_path(DIRECTORY, call.resource))
     except errors.MailhaError as error:
@@ -148,7 +157,8 @@ def monitor(call: Call, machine: Machine) -> None:
         else _possible_mounts(call, machine)
     missing = [directory for directory, source in sources.items()
                if not _is_mounted(table, directory, source)]
-    if len(missing) == len(sources) and (sources or not is_started):
+    needs_stop = not table.barriers.isdisjoint(sources)
+    if len(missing) == len(sources) and (sources or not is_started) and not needs_stop:
         raise errors.NotRunning("none of the site's directories is mounted")
     if missing:
         raise errors.Failed(f"{errors.join_names(missing)} is not mounted from the mail disk",
@@ -209,7 +219,7 @@ def _is_mounted(table: MountTable, directory: str, source: str) -> bool:
 def _to_unmount(table: MountTable, sources: Mapping[str, str]) -> list[str]:
     """Return the mount points of these directories and all below them, the deepest first."""
     tops = [directory for directory, source in sources.items()
-            if _is_mounted(table, directory, source)]
+            if directory in table.on_barriers or _is_mounted(table, directory, source)]
     nested_points = [mount.mount_point for top in (*tops, *sources.values())
                      for mount in table.below(top)]
     return sorted({*tops, *nested_points}, reverse=True)
@@ -246,6 +256,9 @@ start mounts the directories that are not mounted yet. Network mounts and other 
 the machine stay visible below a directory that moves. Stale mbox lock files in /var/mail are
 removed. A directory gets the options, such as nosuid, that the list has for it.
 
+Below each mount lies an empty and full tmpfs, {mounts.BARRIER}, which a sleep process keeps busy.
+If anything unmounts the directory, deliveries are deferred, and do not go to the node's own disk.
+
 If config-sync has not just updated this node, start then gets the changes that the former active
 node has not sent. It waits at most 20 seconds for that node, and succeeds without it. These
 changes, most of them in /etc, stay after a stop; 'mailha sync restore' recovers a replaced file.
@@ -253,7 +266,7 @@ changes, most of them in /etc, stay after a stop; 'mailha sync restore' recovers
 monitor reads the mount table, and fails if a directory is no longer mounted.
 
 stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM
-and, after kill_after, SIGKILL. Nothing is unmounted lazily.""",
+and, after kill_after, SIGKILL. The mail disk is never unmounted lazily.""",
     parameters=(
         Parameter("kill_after", Seconds(), default="5s", reloadable=True,
                   short="time between SIGTERM and SIGKILL",

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from mailha.node.mounts import BARRIER
 from mailha.products.programs.row import FIRST_NAME, WRONG_SOURCE, Loss, Program, Setting
 
 STANDBY_EXIM = "/etc/mailha/exim.conf"
@@ -88,7 +89,7 @@ $exim -bP transports | grep -q '^interface = .' ||
     reload=_RELOAD_EXIM,
     relay=("mailha-exim.service", STANDBY_EXIM),
     standby=_EXIM
-    + """\
+    + f"""\
 cat >/etc/mailha/exim.conf <<END
 # Made by 'mailha setup': relays the mail of this node's own programs while it is the standby.
 spool_directory = $spool
@@ -108,7 +109,10 @@ begin retry
 END
 # A private mount namespace makes the local directories accessible even on the active node.
 unshare --mount sh -ec '
-    for directory in "$1" /var/lib/exim4; do umount "$directory" 2>/dev/null || :; done
+    for directory in "$1" /var/lib/exim4; do
+        umount "$directory" 2>/dev/null || :
+        ! findmnt --source {BARRIER} --mountpoint "$directory" >/dev/null || umount "$directory"
+    done
     touch "$1/mailha-standby"
     ! command -v update-exim4.conf >/dev/null || update-exim4.conf' - "$spool"
 systemctl enable --quiet --now --no-block mailha-exim.service

@@ -7,18 +7,21 @@ from typing import Collection
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.mounts import BARRIER
 from mailha.pair.calls import remote
 from mailha.pair.copying import COPY_TIMEOUT, rsync
-from mailha.pair.node import shell
+from mailha.pair.node import TIMEOUT, shell
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.services.contents import Contents
-from mailha.site import mounts_agent
+from mailha.site import barriers, mounts_agent
 from mailha.site.model import Pair
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import adoption, data
 
-COPY_UNDER_MOUNT = """directory=$1; shift
-umount --lazy "$directory"; exec rsync "$@" "$directory/"
+COPY_UNDER_MOUNT = f"""directory=$1; shift
+umount --lazy "$directory"
+! findmnt --source {BARRIER} --mountpoint "$directory" || umount --lazy "$directory"
+exec rsync "$@" "$directory/"
 """
 """Copies to the local directory that a mount hides. It needs a private mount namespace."""
 
@@ -35,6 +38,11 @@ def without(listed: Contents, directories: Collection[str]) -> Contents:
 @remote("returning.stop_monitoring")
 def _stop_monitoring(machine: Machine, resource: str, directory: str) -> None:
     mounts_agent.stop_monitoring(machine, resource, directory)
+
+
+@remote("returning.remove_barrier")
+def _remove_barrier(machine: Machine, directory: str) -> None:
+    barriers.remove(machine, [directory], TIMEOUT)
 
 
 class ReturnDirectory(Step):
@@ -63,6 +71,7 @@ class ReturnDirectory(Step):
             resource = listed.resource("mounts")
             self.node.call(_stop_monitoring, resource=resource, directory=directory)
             self._unmount()
+        self.node.call(_remove_barrier, directory=directory)
         adoption.publish_site_list(self._pair, without(listed, [directory]))
 
     def _copy(self, source: str) -> None:
