@@ -41,6 +41,9 @@ QUERY_TIMEOUT = 3.0
 
 PAUSE = 0.5
 
+UDEV_LINKS = "/dev/disk/by-uuid"
+"""Exists on each machine that runs udev."""
+
 
 class HeldMount(NamedTuple):
     """A mount of one of the guard's disks, in any mount namespace.
@@ -241,14 +244,17 @@ def filesystems(cib: Cib) -> list[Resource]:
 def device_number(machine: Machine, device: str) -> str:
     """Return the device number ("8:17") for Filesystem's 'device' parameter.
 
-    Return "" if no device matches, or if several do. Several can match because a snapshot has the
-    same label and UUID as its origin.
+    Return "" if no device matches. A snapshot has the same label and UUID as its origin. udev then
+    decides, as it does for mount(8); without udev, the result is "".
 
     device: a path, a label or UUID as in mount(8) or fstab(5), or a loop device's backing file.
     """
     token = re.match(r"-([LU]) *(.+)|((?:PART)?(?:UUID|LABEL)=.+)", device)
     if token:
         tag = token[3] or f"{'LABEL' if token[1] == 'L' else 'UUID'}={token[2]}"
+        # blkid reads all disks, so it would hang on a multipath map without a path.
+        if machine.files.exists(UDEV_LINKS):
+            return disks.device_number(machine, disks.udev_link(tag.replace('"', "")))
         answer = machine.children.run(["blkid", "-o", "device", "-t", tag],
                                       timeout=UNMOUNT_TIMEOUT, accept=(0, 2))
         matches = answer.stdout.decode("utf-8", "replace").split()

@@ -13,6 +13,7 @@ where a loop device's backing file is stored, nor whether a disk is dead, suspen
 
 from __future__ import annotations
 
+import contextlib
 from typing import NamedTuple, Sequence
 
 from mailha.common import errors
@@ -45,9 +46,12 @@ REMOVED = " (deleted)"
 BACKING_FILE_REMEDY = "mount the disk itself, not a file"
 """The remedy for any problem with a loop device's backing file."""
 
+PATH_REMEDY = "see 'multipath -ll' and the kernel log, and repair the connection to the SAN"
+
 # Kinds of devices that are treated in a special way.
 MEMORY = "memory"
 NBD = "network block device"
+SAN_KINDS = ("iSCSI", "Fibre Channel")
 
 _COMPOSITE_KINDS = ("md", "bcache")
 """The kinds of devices that must have components. So must every device mapper device."""
@@ -61,9 +65,13 @@ class Chain:
     faults: the reasons why the mount is unusable, the most important first.
     damage: a message about the errors that the file system has recorded; "" if there are none.
     warnings: messages for the administrator.
+    maps: the kernel's names of the multipath maps.
+    san_paths: the kernel's names of the disks that are paths to a SAN.
     """
 
     def __init__(self) -> None:
+        self.maps: list[str] = []
+        self.san_paths: list[str] = []
         self.names: list[str] = []
         self.numbers: list[str] = []
         self.faults: list[DiskFault] = []
@@ -75,10 +83,12 @@ class DiskFault(NamedTuple):
     """A problem with the devices under a mount.
 
     reason: completes a message that begins by naming the path and its mount.
+    is_outage: True if a multipath map has no path. It can queue all requests until one is back.
     """
 
     reason: str
     remedy: str
+    is_outage: bool = False
 
 
 def follow(machine: Machine, table: MountTable, mount: Mount,
@@ -91,6 +101,33 @@ def follow(machine: Machine, table: MountTable, mount: Mount,
     Raises errors.Failed if /sys cannot be read at all.
     """
     return _Walk(machine, table, kinds).from_mount(mount)
+
+
+def follow_device(machine: Machine, number: str) -> Chain:
+    """Follow the devices under a block device, which need not be mounted. See follow()."""
+    return _Walk(machine, mounts.mounts(machine), [mounts.DISK]).from_devices([number])
+
+
+def find_outage(machine: Machine) -> str:
+    """Return the source of a mount whose multipath map has no path, or "" if none is known."""
+    with contextlib.suppress(errors.Failed):
+        table = mounts.mounts(machine)
+        for mount in {mount.device: mount for mount in table}.values():
+            if any(fault.is_outage for fault in follow(machine, table, mount, []).faults):
+                return mount.source
+    return ""
+
+
+def udev_link(device: str) -> str:
+    """Return udev's link for "UUID=...", "LABEL=..." and the like. Return other names unchanged."""
+    tag, _, value = device.partition("=")
+    if tag not in ("UUID", "LABEL", "PARTUUID", "PARTLABEL") or not value:
+        return device
+    # This is udev's encode_devnode_name().
+    name = "".join(character if character.isalnum() or character in "#+-.:=@_"
+                   or ord(character) > 127
+                   else f"\\x{ord(character):02x}" for character in value)
+    return f"/dev/disk/by-{tag.lower()}/{name}"
 
 
 def device_number(machine: Machine, device: str) -> str:
@@ -132,19 +169,27 @@ class _Walk:
         """Return the devices under a mount; see :func:`follow`."""
         kind = mounts.kind_of(mount.fstype)
         if kind in (mounts.DISK, mounts.CLUSTER):
-            self._chain.numbers = self._device_numbers(mount)
-            for number in self._chain.numbers:
-                self._visit_device(number, 0)
-            self._check_dead_disks()
-        elif kind is mounts.POOL:
+            return self.from_devices(self._device_numbers(mount))
+        if kind is mounts.POOL:
             self._chain.names.append(f"{mount.fstype} {mount.source}")
             self._chain.warnings.append(f"the disks of {mount.fstype} '{mount.source}' were not "
                                         f"checked, because only {mount.fstype} knows them")
         return self._chain
 
+    def from_devices(self, numbers: list[str]) -> Chain:
+        """Return these devices, and those under them."""
+        self._chain.numbers = numbers
+        for number in numbers:
+            self._visit_device(number, 0)
+        self._check_dead_disks()
+        return self._chain
+
     def _check_dead_disks(self) -> None:
         """Record a fault only if all disks are dead, because a mirror survives the loss of one."""
-        if self._dead_disks and len(self._dead_disks) == self._disk_count:
+        are_all_dead = 0 < len(self._dead_disks) == self._disk_count
+        if are_all_dead and self._chain.maps:
+            self._chain.faults.append(DiskFault("; ".join(self._dead_disks), PATH_REMEDY, True))
+        elif are_all_dead:
             self._add_fault("; ".join(self._dead_disks),
                             "find the cause in the kernel log, reconnect the disk, and mount it "
                             "again")
@@ -187,6 +232,10 @@ class _Walk:
         state = state_of(self._machine, base, link, name, is_partition)
         self._chain.names.append(f"{name} ({state.words})" if state.words else name)
         self._chain.warnings.extend(state.warnings)
+        if state.words in SAN_KINDS:
+            self._chain.san_paths.append(name)
+        if name.startswith("dm-") and is_map(self._machine, name):
+            self._chain.maps.append(name)
         if depth == 0:
             self._chain.damage = find_filesystem_errors(self._machine, name) or self._chain.damage
         if depth == 0 and read_sys_file(self._machine, f"{base}/ro") == "1":
@@ -226,7 +275,9 @@ class _Walk:
             else:
                 self._disk_count += 1
                 self._dead_disks.append(f"{slave}, a component of {name}, is gone")
-        if needs_slaves and not slaves:
+        if name in self._chain.maps and not slaves:     # Fibre Channel removes a lost path
+            self._chain.faults.append(DiskFault(f"{name} has no path", PATH_REMEDY, True))
+        elif needs_slaves and not slaves:
             self._add_fault(f"{name} has no underlying disk",
                             "check it with 'lsblk' and 'dmsetup table'")
         return bool(slaves)
@@ -289,7 +340,7 @@ _KINDS_BY_DM_UUID = (("LVM-", "LVM"), ("CRYPT-", "encrypted"), ("mpath-", "multi
 
 _DEAD_STATES = ("offline", "transport-offline", "cancel", "deleted", "dead", "deleting",
                 "deleting (no IO)")
-"""The kernel's states for a disk that does not recover automatically, for both SCSI (scsi_sysfs.c)
+"""The kernel's states for a disk that fails each request, for both SCSI (scsi_sysfs.c)
 and NVMe (nvme/host/sysfs.c). "blocked" and "connecting" are temporary."""
 
 _WORKING_STATES = ("", "running", "created", "live", "new", "Connected", "Reconfigured")
@@ -358,6 +409,11 @@ def _kind(machine: Machine, base: str, link: str, name: str) -> str:
         if part in link:
             return words
     return ""
+
+
+def is_map(machine: Machine, name: str) -> bool:
+    """Return True if a device ("dm-0") is a multipath map."""
+    return read_sys_file(machine, f"{NAMES}/{name}/dm/uuid").startswith("mpath-")
 
 
 def device_name(machine: Machine, number: str) -> str:

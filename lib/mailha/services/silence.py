@@ -15,9 +15,10 @@ from mailha.agent import budget
 from mailha.agent.declaration import Call
 from mailha.cluster import pacemaker
 from mailha.common import errors
-from mailha.node.disks import read_sys_file
+from mailha.node.disks import find_outage, read_sys_file
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
+from mailha.node.paths import DiskTimedOut
 from mailha.services.grace_period import FaultTimer
 
 HUNG_AFTER = 300.0
@@ -94,8 +95,11 @@ def recover(call: Call, machine: Machine, reason: str) -> errors.MailhaError:
 def describe_load(machine: Machine, cgroup: str = "") -> str:
     """Describe the overload of a control group, or of the node. Return "" if there is none.
 
-    A deadlocked service waits for no CPU, so the load of other programs does not excuse it.
+    A deadlocked service waits for no CPU, so the load of other programs does not excuse it. An
+    outage of the SAN does, because the service may be waiting for another one that uses the disk.
     """
+    if disk := find_outage(machine):
+        return f"no path to {disk}"
     is_measured = False
     for name, subject in _PRESSURES.items():
         text = machine.cgroups.attribute(cgroup, f"{name}.pressure")
@@ -119,7 +123,7 @@ def reached_task_limit(machine: Machine, cgroup: str) -> str:
 
 
 def limit_monitor(call: Call, machine: Machine, monitor: Callable[[], None]) -> None:
-    """Run a monitor. If a recurring one runs out of time, treat that as silence."""
+    """Run a monitor. If a recurring one or its disk access times out, treat that as silence."""
     if not call.is_recurring:
         monitor()
         return
@@ -130,7 +134,7 @@ def limit_monitor(call: Call, machine: Machine, monitor: Callable[[], None]) -> 
     unfinished = timer(call, machine, f"monitor-{call.check_level}")
     try:
         alarm.limit(monitor, call.time_left() + budget.reserve(call.timeout) / 4)
-    except errors.ActionTimedOut as error:
+    except (errors.ActionTimedOut, DiskTimedOut) as error:
         raise judge(call, machine, error.reason, unfinished.seconds()) from None
     except errors.MailhaError:
         unfinished.reset()

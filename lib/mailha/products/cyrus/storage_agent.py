@@ -307,7 +307,9 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
         raise errors.Failed(reason, remedy=remedy)
     _require_fit_for_cyrus(call, survey, requirements, checked_at_start)
     hang_timer = disk_hang.unresponsive_timer(call, machine)
-    if call.check_level >= PROBE_LEVEL or hang_timer.is_running():
+    # Only a write shows whether a multipath map without a path queues the requests or fails them.
+    is_outage = call.is_recurring and any(verdict.is_outage for verdict in checked_at_start)
+    if call.check_level >= PROBE_LEVEL or hang_timer.is_running() or is_outage:
         for warning in _probe_disks(call, machine, checked_at_start, errors.Failed):
             call.log.warning(warning)
         hang_timer.reset()

@@ -39,9 +39,6 @@ LINK_TIMEOUT = 5.0
 WRITABLE = "it must be writable"
 """The rule that a read-only mount breaks."""
 
-_TAG_DIRECTORIES = {"UUID": "/dev/disk/by-uuid", "LABEL": "/dev/disk/by-label",
-                    "PARTUUID": "/dev/disk/by-partuuid", "PARTLABEL": "/dev/disk/by-partlabel"}
-
 _UNSAFE_NFS_OPTIONS = {
     "soft": "a write fails when the server is slow, and mail is lost",
     "softerr": "a write fails when the server is slow, and mail is lost",
@@ -65,7 +62,8 @@ class Verdict:
     fit: True if the rule is met. If not, reason and remedy describe the problem and what to do.
     mild: True if the path is unfit, but a running mail server can keep working. This is the case if
         the only problem is a mount of the wrong type below the path, or a device other than the
-        configured one.
+        configured one, or an outage.
+    is_outage: True if its multipath map has no path.
     damage: the errors that the file system has recorded, "" for none.
     warnings: settings that are allowed but not recommended.
     exists: True if the path exists; None until :func:`check_existence` has found out.
@@ -82,7 +80,7 @@ class Verdict:
         self.fit = error is None
         self.reason = ""
         self.remedy = ""
-        self.mild = False
+        self.mild = self.is_outage = False
         self.damage = ""
         self.warnings: list[str] = []
         self.exists: bool | None = None
@@ -389,6 +387,7 @@ class _PathCheck:
             self.verdict.damage = chain.damage
             self.verdict.warnings.append(f"{chain.damage}; {disks.REPAIR_REMEDY}")
         for fault in chain.faults:
+            self.verdict.mild = self.verdict.is_outage = fault.is_outage
             return self._refuse(mount, fault.reason, fault.remedy, inside=inside)
         return True
 
@@ -396,9 +395,7 @@ class _PathCheck:
         """Check that the configured device is mounted, and not the disk of another group."""
         if not device or device == mount.source and not device.startswith("/"):
             return True
-        tag, _, value = device.partition("=")
-        link = f"{_TAG_DIRECTORIES[tag]}/{_escaped(value)}" if tag in _TAG_DIRECTORIES and value \
-            else device
+        link = disks.udev_link(device)
         number = ""
         if link.startswith("/"):
             number = disks.device_number(self._survey.machine, link)
@@ -482,10 +479,3 @@ def _can_hold_mail(mount: Mount, names: Sequence[str]) -> bool:
     """
     return not any(name.startswith(".") for name in names) \
         and mounts.kind_of(mount.fstype) not in (mounts.KERNEL, mounts.IMAGE)
-
-
-def _escaped(label: str) -> str:
-    """Escape a label as udev does in a device name (encode_devnode_name)."""
-    return "".join(character if character.isalnum() or character in "#+-.:=@_"
-                   or ord(character) > 127
-                   else f"\\x{ord(character):02x}" for character in label)
