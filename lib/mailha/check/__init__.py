@@ -8,6 +8,8 @@ services, outages, maintenance      resources that are not running, and why
 fencing, power, reboot              fencing devices
 sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
 disks, space, addresses             disks and floating addresses
+disk_access, shared_disks           whether each node can read the shared disk
+hidden_mail     mail below a mount point
 nodes, site, companions, postfix    differences between the nodes
 needs           interfaces, accounts and programs that the standby lacks
 requirements, standby               what setup has established, and a node has lost

@@ -10,12 +10,12 @@ from fnmatch import fnmatch
 from itertools import chain
 from typing import Callable, Iterable
 
-from mailha.check import (certificates, companions, config_sync, firewalld, local_mail, logins,
-                          mailboxes, next_start, ports, sbd, selinux, settings, site, system,
-                          watch_settings)
+from mailha.check import (certificates, companions, config_sync, disk_access, firewalld,
+                          hidden_mail, local_mail, logins, mailboxes, next_start, ports, sbd,
+                          selinux, settings, site, system, watch_settings)
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
-                               UnitFacts, local_disks)
+                               UnitFacts, local_disks, shared_disks)
 from mailha.check.space import LOCAL_DIRECTORIES
 from mailha.cluster import boot, boot_order, disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, all_resources
@@ -79,6 +79,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     if cib is not None:
         cluster = cib
         parts += [lambda: _add_disks(machine, cluster, facts),
+                  lambda: facts.hidden_mail.extend(hidden_mail.collect(machine, cluster)),
                   lambda: _add_units(machine, cluster, facts),
                   lambda: (_add_site if site.has_site(cluster) else _add_companions)(
                       machine, cluster, facts),
@@ -155,6 +156,7 @@ def _add_disks(machine: Machine, cib: Cib, facts: Facts) -> None:
         return
     holders = disks.mounts_of(machine, set(device_numbers.values()))
     table = _fstab(machine)
+    shared = [resource.identifier for resource in shared_disks(cib)]
     for name, number in device_numbers.items():
         disk = facts.disks[name]
         for holder in holders:
@@ -168,6 +170,9 @@ def _add_disks(machine: Machine, cib: Cib, facts: Facts) -> None:
                              or disks.device_number(machine, device) == number), "")
         kernel_name = device_name(machine, number)
         disk.errors = error_count(machine, kernel_name)
+        if name in shared and kernel_name and not kernel_name.startswith("drbd"):
+            with errors.recorded_in(facts.unknown):
+                disk.access = disk_access.collect(machine, number, disk.device, facts.unknown)
 
 
 def _add_mirrors(machine: Machine, cib: Cib, facts: Facts) -> None:

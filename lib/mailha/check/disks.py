@@ -8,25 +8,21 @@ from typing import Iterable, Iterator
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
-from mailha.check.node import LostDisks, local_disks
+from mailha.check.node import LostDisks, local_disks, shared_disks
 from mailha.cluster import disks
-from mailha.cluster.cib import Resource, all_resources
+from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node, started_after
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node import drbd
-from mailha.products.catalog import in_cluster, of_resource
-from mailha.site.addresses import is_address
+from mailha.products.catalog import in_cluster
 
 GUARD = "ocf:mailha:fencing-guard"
 
 DOUBLE_MOUNT_HARM = "Two nodes that mount the same disk silently destroy the file system."
 
 NO_COPY_HARM = "If the active node fails, a failover may be impossible."
-
-_WITHOUT_DEVICES = (GUARD, "ocf:heartbeat:Filesystem")
-"""Agents that create no block device. Any other agent might make a disk appear when it starts."""
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
@@ -85,7 +81,6 @@ def _named_twice(situation: Situation) -> Iterator[Finding]:
 
 def _per_node_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the disks that a node mounts at boot, that are missing, or that have errors."""
-    resources = {resource.identifier: resource for resource in all_resources(situation.cib)}
     for node, facts in situation.facts.items():
         for name, disk in facts.disks.items():
             if disk.at_boot:
@@ -95,8 +90,8 @@ def _per_node_problems(situation: Situation) -> Iterator[Finding]:
                     f"When {node} boots, it mounts a disk that another node is using. "
                     f"{DOUBLE_MOUNT_HARM}",
                     f"remove this line from /etc/fstab: {disk.at_boot}", node)
-            if not disk.present and name in resources \
-                    and not _needs_other_resource(situation, resources[name]):
+            if not disk.present and any(resource.identifier == name
+                                        for resource in shared_disks(situation.cib)):
                 yield Finding(
                     catalog.DISK_MISSING, WARNING,
                     f"{disk.device} does not exist on {node} ('{name}')",
@@ -177,15 +172,6 @@ def _lost_disk(resource: str, node: str, lost: LostDisks) -> Finding:
         remedy = f"if the disk is only detached, {attach}; if it is dead or new: {replace}"
     return Finding(catalog.MIRROR_BEHIND, WARNING, f"DRBD's '{resource}': no second copy: {found}",
                    NO_COPY_HARM, remedy)
-
-
-def _needs_other_resource(situation: Situation, disk: Resource) -> bool:
-    """Return True if another resource must create the device first: LVM, DRBD or iSCSI."""
-    return any(resource.agent not in _WITHOUT_DEVICES and not is_address(resource)
-               and disk.identifier in started_after(situation.cib, resource.identifier)
-               for resource in all_resources(situation.cib)
-               if resource.identifier != disk.identifier
-               and of_resource(resource) is None)
 
 
 def _start_order_problems(situation: Situation) -> Iterator[Finding]:

@@ -11,6 +11,7 @@ import json
 from dataclasses import asdict, dataclass, field
 
 from mailha.check.companions import CompanionFacts
+from mailha.check.disk_access import DiskAccess
 from mailha.check.local_mail import WaitingMail
 from mailha.check.logins import Logins
 from mailha.check.needs.facts import NeedsFacts
@@ -22,11 +23,14 @@ from mailha.check.site import SiteFacts
 from mailha.check.system import SystemFacts
 from mailha.check.watch_settings import WatchFacts
 from mailha.cluster import disks
-from mailha.cluster.cib import Cib, Resource
+from mailha.cluster.cib import Cib, Resource, all_resources
+from mailha.cluster.constraints import started_after
 from mailha.common import errors
 from mailha.flow.result import ProbeResult
 from mailha.node import documents
 from mailha.node.space import Space
+from mailha.products.catalog import of_resource
+from mailha.site.addresses import is_address
 from mailha.site.reach import Reach
 from mailha.sync.outdated import Outdated
 from mailha.products.product import MailboxState
@@ -41,6 +45,9 @@ UNKNOWN = "unknown"
 
 DEVICE_PREFIXES = ("/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=", "-U", "-L")
 
+_WITHOUT_DEVICES = ("ocf:mailha:fencing-guard", disks.FILESYSTEM)
+"""Agents that create no block device. Any other agent might make a disk appear when it starts."""
+
 
 @dataclass
 class Disk:
@@ -51,6 +58,7 @@ class Disk:
         the process is appended in parentheses.
     at_boot: the fstab line that mounts it.
     errors: the number of errors that the file system has recorded since its last check.
+    access: None unless the disk is shared, and the release tests it.
     """
 
     device: str
@@ -58,6 +66,7 @@ class Disk:
     mounted: list[str] = field(default_factory=list)
     at_boot: str = ""
     errors: int = 0
+    access: DiskAccess | None = None
 
 
 @dataclass
@@ -112,6 +121,7 @@ class Facts:
     files: two digests for each path, one with this node's names left in and one with them masked.
     mirrors: for each DRBD resource, why another node could not take it over, or "".
     lost_disks: for each DRBD resource that lacks a disk on this node.
+    hidden_mail: see mailha.check.hidden_mail.
     addresses: all addresses of the node.
     sources: the fixed addresses from which it reaches the Internet.
     neighbours: the services outside the cluster (see mailha.check.companions), None if unknown.
@@ -150,6 +160,7 @@ class Facts:
     passwords: Passwords | None = None
     mirrors: dict[str, str] = field(default_factory=dict)
     lost_disks: dict[str, LostDisks] = field(default_factory=dict)
+    hidden_mail: list[str] = field(default_factory=list)
     addresses: list[str] = field(default_factory=list)
     sources: list[str] = field(default_factory=list)
     certificates: dict[str, float] = field(default_factory=dict)
@@ -214,3 +225,13 @@ def local_disks(cib: Cib) -> list[Resource]:
     return [resource for resource in disks.filesystems(cib)
             if resource.value("device").startswith(DEVICE_PREFIXES)
             and "bind" not in resource.value("options").split(",")]
+
+
+def shared_disks(cib: Cib) -> list[Resource]:
+    """Return those of local_disks() whose device no other resource creates: LVM, DRBD or iSCSI."""
+    created: set[str] = set()
+    for resource in all_resources(cib):
+        is_known = resource.agent in _WITHOUT_DEVICES or is_address(resource)
+        if not is_known and of_resource(resource) is None:
+            created.update(started_after(cib, resource.identifier))
+    return [resource for resource in local_disks(cib) if resource.identifier not in created]

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 
 import mailha
 from mailha.check import (addresses, clients, cluster, config_sync, disks, fencing, firewalld, flow,
-                          mailboxes, nodes, ports, power, reach, reboot, routed, selinux, services,
-                          space, watchdog)
+                          hidden_mail, mailboxes, nodes, ports, power, reach, reboot, routed,
+                          selinux, services, shared_disks, site, space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.collecting import collect, collect_quickly
 from mailha.check.node import Facts, parse
@@ -256,6 +256,10 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                        *power.find_problems(situation.power, situation.here, situation.status),
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
                        *clients.find_problems(situation.cib),
+                       *shared_disks.find_problems(situation),
+                       *hidden_mail.find_problems({node: facts.hidden_mail
+                                                   for node, facts in situation.facts.items()},
+                                                  has_site=site.has_site(situation.cib)),
                        *mailboxes.find_problems({node: facts.mailboxes
                                                  for node, facts in situation.facts.items()})]
     report.findings = nodes.without_newer_accounts(report.findings, situation.facts)

@@ -108,6 +108,9 @@ SOFTDOG = Kind("softdog", OWN, effects.NO_EFFECT)
 
 # Disks
 DISK_MISSING = Kind("disk-missing", OWN, effects.CANNOT_SERVE)
+DISK_DIFFERS = Kind("disk-differs", OWN, effects.NODE_MAY_NOT_SERVE)
+DISK_PATH = Kind("disk-path", OWN, effects.NO_EFFECT)
+HIDDEN_MAIL = Kind("hidden-mail", OWN, effects.NO_EFFECT)
 DISK_MOUNTED = Kind("disk-mounted", OWN, effects.MAY_NOT_SERVE)
 DISK_NAMED_TWICE = Kind("disk-named-twice", OWN, effects.MAY_NOT_SERVE)
 DISK_IN_FSTAB = Kind("disk-in-fstab", OWN, effects.MAY_NOT_SERVE)

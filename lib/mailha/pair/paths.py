@@ -20,3 +20,5 @@ BACKUP_SUFFIX = ".before-mailha"
 
 MARKER = "# Made by 'mailha setup'"
 """The start of a line in each file that setup has written, and may therefore remove."""
+
+SAN_MANUAL = "/usr/share/doc/mailha/docs/san.md"

@@ -25,7 +25,7 @@ from mailha.flow import result
 from mailha.node.machine import Machine
 from mailha.site import history, monitor_pause, reach, routed, watch_settings
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import comparison, gather, parts, prometheus, text, topics
+from mailha.status import comparison, gather, late_disks, parts, prometheus, text, topics
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
 from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE_PERIOD
@@ -51,6 +51,10 @@ def run(machine: Machine, log: Log) -> View | Finding:
         log(str(error))
     view = gather.read_view(machine)
     if isinstance(view, View):
+        try:
+            late_disks.clear_failures(machine, view.situation, log)
+        except errors.MailhaError as error:
+            log(str(error))
         history.share(machine, view.situation.status.online)
         for address in view.situation.routed:
             try:
