@@ -129,13 +129,49 @@ def test_multipath_maps_grow_before_the_file_system():
     (multipath(100 * G, 200 * G, 200 * G), multipath(100 * G, 200 * G, 100 * G), "ext4",
      "grow; on bob, enlarge /dev/san .100 GiB, on each of its paths /dev/sdc and /dev/sdd"),
     (row("/dev/san", "disk", 300 * G), row("/dev/san", "disk", 200 * G), "xfs", "grow; on bob"),
-    (row("/dev/san", "lvm", 200 * G), row("/dev/none", "lvm", 0), "ext4", "lvextend --resizefs"),
     (row("/dev/san", "disk", 200 * G), row("/dev/none", "disk", 0), "ext4",
      "does not exist on bob"),
     (row("/dev/san", "disk", 200 * G), row("/dev/san", "disk", 200 * G), "btrfs", "only ext4")])
 def test_shared_disk_is_refused_unless_both_nodes_see_all_of_it(on_alice, on_bob, kind, words):
     with pytest.raises(errors.Failed, match=words):
         titles(with_shared("alice", on_alice, kind), with_shared("bob", on_bob), volumes=[SHARED])
+
+
+def with_volume(name, volume, lun, used):
+    """Return a node that sees a shared logical volume with this size. It fills its group."""
+    device = {**multipath(volume + M, lun + M, lun + M), "name": "/dev/map"}
+    host = with_shared(name, row("/dev/san", "lvm", volume, device))
+    host.outputs.update({"lvs ": f"linear san {4 * M} 0", "pvs ": f"/dev/map {M} {used}",
+                         **lsblk(device)})
+    return host
+
+
+def test_shared_volume_grows_on_the_standby_before_the_file_system():
+    nodes = [with_volume(name, 100 * G, 200 * G, 100 * G) for name in ("alice", "bob")]
+    assert titles(*nodes, volumes=[SHARED]) == [
+        "alice: resize the multipath map /dev/map to 200 GiB",
+        "bob: resize the multipath map /dev/map to 200 GiB",
+        "alice: extend the volume group san to all 200 GiB of /dev/map",
+        "alice: extend /dev/san from 100 GiB to 200 GiB",
+        "bob: read the new size of /dev/san",
+        "alice: grow the file system at /san from 100 GiB to 200 GiB"]
+
+
+@pytest.mark.parametrize("size, rest", [
+    (100 * G, []), (200 * G, ["alice: grow the file system at /san from 100 GiB to 200 GiB"])])
+def test_standby_gets_the_size_of_a_volume_that_was_extended_before(size, rest):
+    alice, bob = with_volume("alice", size, size, size), with_volume("bob", size // 2, size, size)
+    assert titles(alice, bob, volumes=[SHARED])[1:] == ["bob: read the new size of /dev/san", *rest]
+
+
+def test_shared_volume_does_not_grow_beyond_the_lun_of_the_standby():
+    alice = with_volume("alice", 100 * G, 200 * G, 100 * G)
+    bob = with_volume("bob", 100 * G, 100 * G, 100 * G)
+    with pytest.raises(errors.Failed, match="on bob, enlarge /dev/map"):
+        titles(alice, bob, volumes=[SHARED])
+    bob.outputs["test -b"] = errors.Failed("no such device")
+    with pytest.raises(errors.Failed, match="not active on bob.*lvextend --resizefs"):
+        titles(alice, bob, volumes=[SHARED])
 
 
 def test_multipath_map_that_did_not_grow_stops_the_task():

@@ -82,6 +82,7 @@ def with_san(name):
         {
             "blockdev": str(64 << 20),
             "test -e": CommandFailed("no proof"),
+            "readlink": "/dev/san",
             "read": blocks.BlockScan(64 << 20, 0, True),
         },
     )

@@ -121,7 +121,10 @@ def device(node: Node, path: str, *, rescan: bool = False) -> BlockDevice:
         raise errors.Failed(
             f"the disk {path} does not exist on {node.name}", remedy="'mailha check' shows why"
         )
-    return _to_device(rows[0])._replace(name=path)
+    found = _to_device(rows[0])
+    if found.kind == "lvm" and path.startswith("/dev/disk/"):
+        return found  # LVM's commands do not accept udev's links
+    return found._replace(name=path)
 
 
 def _to_device(row: dict[str, Any]) -> BlockDevice:

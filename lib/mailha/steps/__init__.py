@@ -23,7 +23,7 @@ corosync            join the two machines in a cluster
 fencing             test the fencing of each node; bmc detects the protocol of a BMC
 fencing_changes     change the address or login of the fencing devices
 watchdog, witness   set up sbd as watchdog_config describes it; prepare a node for a third vote
-volumes             create the mirror and the file system, with disk, blocks and drbd
+volumes             create the mirror and the file system, with disk, luns, blocks and drbd
 proofs              what may be destroyed
 units               write the units' guards; stop and start the single server
 address_unit        the unit that gives a single server the addresses of its site

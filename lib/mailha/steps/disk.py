@@ -38,6 +38,8 @@ MIN_SIZE = 100 << 20
 
 BY_ID = "/dev/disk/by-id"
 
+_KINDS = {"disk": "disk", "part": "partition", "lvm": "volume", "mpath": "SAN disk"}
+
 LSBLK_ANSWERS = (0, 1, 32)
 """lsblk exits with 1 without sysfs, and with 32 for a name without a device, such as /dev/root."""
 
@@ -100,9 +102,9 @@ def _unused_disks(
     host: Node, identify: Callable[[dict[str, Any]], str]
 ) -> dict[str, tuple[str, set[str]]]:
     """Return the size and the persistent names of each unmounted disk, by its identifier."""
-    rows = _lsblk(host, "--output", "NAME,KNAME,TYPE,WWN,SERIAL,MOUNTPOINT,SIZE")
+    rows = lsblk(host, "--output", "NAME,KNAME,TYPE,WWN,SERIAL,MOUNTPOINT,SIZE")
     links = _persistent_names(host)
-    unused = {}
+    unused: dict[str, tuple[str, set[str]]] = {}
     for row in rows:
         identifier = identify(row)
         if not identifier or _in_use(row):
@@ -113,6 +115,8 @@ def _unused_disks(
         names = set(links.get(usable["kname"], ()))
         if maps:
             names.add(usable["name"])
+        elif identifier in unused:
+            names |= unused[identifier][1]  # udev's links lead to only one of the paths
         unused[identifier] = (usable["size"], names)
     return unused
 
@@ -125,7 +129,7 @@ def free_disks(host: Node, shared: Collection[str] = ()) -> dict[str, str]:
 
     shared: the disks that both machines see, which are left out.
     """
-    rows = _lsblk(host, "--bytes", "--output", "NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO")
+    rows = lsblk(host, "--bytes", "--output", "NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO")
     shared_devices = resolve(host, shared)
     links = _persistent_names(host)
     free = {}
@@ -135,7 +139,7 @@ def free_disks(host: Node, shared: Collection[str] = ()) -> dict[str, str]:
         name = min(names, key=len, default=row["name"])
         # In a container, lsblk lists the host's disks although their device files do not exist.
         if row["kname"] not in shared_devices and exists(host, name):
-            kind = {"disk": "disk", "part": "partition", "lvm": "volume"}.get(row["type"], "RAID")
+            kind = _KINDS.get(row["type"], "RAID")
             free[name] = f"{_gib(int(row['size']))}, {kind} {row['name']}"
     for name, room in volume_groups(host).items():
         if room >= MIN_SIZE:
@@ -165,7 +169,7 @@ def volume_groups(host: Node) -> dict[str, int]:
     return {name: int(room) for name, room in map(str.split, lines.splitlines())}
 
 
-def _lsblk(host: Node, *options: str) -> list[dict[str, Any]]:
+def lsblk(host: Node, *options: str) -> list[dict[str, Any]]:
     """Return the tree of a machine's block devices."""
     output = host.run(["lsblk", "--json", "--paths", *options], accept=LSBLK_ANSWERS)
     return list(json.loads(output or "{}").get("blockdevices", []))
@@ -211,7 +215,8 @@ def exists(host: Node, disk: str) -> bool:
 def _missing_disk_error(host: Node, disk: str) -> errors.Failed:
     return errors.Failed(
         f"the disk {disk} does not exist on {host.name}",
-        remedy=f"connect it, or use a name that is the same on both nodes, such as one in {BY_ID}",
+        remedy=f"connect it, or use a name that is the same on both nodes, such as one in {BY_ID}"
+        "; a new partition or logical volume on a shared disk appears there after a reboot",
     )
 
 

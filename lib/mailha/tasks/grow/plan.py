@@ -15,6 +15,7 @@ from mailha.agent.values import Invalid
 from mailha.common import errors
 from mailha.node.space import format_size
 from mailha.pair.node import Node
+from mailha.pair.paths import SAN_MANUAL
 from mailha.products.product import Volume
 from mailha.site import disks
 from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem, VolumeGroup
@@ -24,6 +25,7 @@ from mailha.tasks.grow.steps import (
     NO_FAILOVER,
     ExtendVolume,
     GrowFileSystem,
+    RefreshVolume,
     ResizeMap,
     ResizeMirror,
     ResizePhysicalVolume,
@@ -65,16 +67,18 @@ class Backing(NamedTuple):
     """The storage under a mail disk on one node: the shared disk, or DRBD's backing disk.
 
     group: its volume group, if it is a logical volume that can be extended.
+    extended_to: for a shared logical volume on the standby, its size on the active node.
     """
 
     node: Node
     device: BlockDevice
     group: VolumeGroup | None = None
+    extended_to: int = 0
 
     @property
     def limit(self) -> int:
         """The largest possible size in bytes."""
-        return self.device.limit + (self.group.room if self.group else 0)
+        return (self.extended_to or self.device.limit) + (self.group.room if self.group else 0)
 
 
 class Growth(NamedTuple):
@@ -162,10 +166,12 @@ def _plan_disk(nodes: Sequence[Node], volume: Volume, request: SizeRequest | Non
     drbd_volumes = _drbd_volumes(nodes, path)
     if drbd_volumes:
         resync_error = _check_mirror(nodes[0], drbd_volumes[nodes[0]].resource)
-        backings = [_drbd_backing(node, drbd_volumes[node]) for node in nodes]
+        backings = [_backing(node, drbd_volumes[node].disk) for node in nodes]
     else:
         resync_error = None
-        backings = [_shared_backing(node, path) for node in nodes]
+        backings = _shared_backings(nodes, path)
+    if request is None and not drbd_volumes and (steps := _catch_up(backings, file_system)):
+        return Growth(steps, [], False)
     if request is None:
         target_size = _largest_size(backings, place, file_system.size, is_shared=not drbd_volumes)
     else:
@@ -177,6 +183,8 @@ def _plan_disk(nodes: Sequence[Node], volume: Volume, request: SizeRequest | Non
         steps += _steps(backing, target_size)
         if backing.group and backing.device.size < target_size:
             groups.append(f"{backing.group.name} on {backing.node.name}")
+    # No node may use a new part of a shared disk before both see it.
+    steps.sort(key=lambda step: not isinstance(step, ResizeMap))
     mirror_grows = bool(drbd_volumes) and not fills(disks.device(nodes[0], path).size, target_size)
     # A resync blocks only the growth of the layers below the file system. If those have already
     # grown, an interrupted run has started the resync, and the file system can grow during it.
@@ -234,22 +242,33 @@ def _check_mirror(active: Node, resource: str) -> errors.Failed | None:
     return refusal
 
 
-def _drbd_backing(node: Node, volume: DrbdVolume) -> Backing:
-    device = disks.device(node, volume.disk, rescan=True)
+def _backing(node: Node, path: str) -> Backing:
+    device = disks.device(node, path, rescan=True)
     return Backing(node, device, disks.volume_group(node, device))
 
 
-def _shared_backing(node: Node, path: str) -> Backing:
-    """Return a shared disk. Raises errors.Failed for a logical volume."""
-    device = disks.device(node, path, rescan=True)
-    if device.kind == "lvm":
+def _shared_backings(nodes: Sequence[Node], path: str) -> list[Backing]:
+    """Return a shared disk as the active node and the standby see it. Raises errors.Failed."""
+    active, standby = _backing(nodes[0], path), nodes[1]
+    if active.device.kind != "lvm":
+        return [active, _backing(standby, path)]
+    if not standby.succeeds(["test", "-b", path]):
         raise errors.Failed(
-            f"{path} is a logical volume that moves between the nodes, and mailha cannot verify "
-            "its size on the standby",
+            f"{path} is a logical volume that is not active on {standby.name}, so mailha cannot "
+            "verify its size there",
             remedy="make both nodes see the new size of its disks; then run pvresize and "
-            f"'lvextend --resizefs' on {node.name}",
+            f"'lvextend --resizefs' on {active.node.name}",
         )
-    return Backing(node, device)
+    # The standby keeps the old size of a volume until it reads the metadata again.
+    return [active, _backing(standby, path)._replace(extended_to=active.device.size)]
+
+
+def _catch_up(backings: Sequence[Backing], file_system: FileSystem) -> list[Step]:
+    """Return the steps for a standby that has missed a growth, and could not mount the disk."""
+    active, standby = backings
+    if standby.device.size < file_system.size and active.device.size <= standby.limit:
+        return _steps(standby, active.device.size)
+    return []
 
 
 def _largest_size(
@@ -270,9 +289,15 @@ def _largest_size(
         return min(limits)
     reason = f"{place} is {format_size(current_size)}, and has no room to grow"
     if is_shared and len(too_small) == len(backings):
-        disk = _describe(too_small[0].device)
-        raise NoRoom(reason, remedy=f"enlarge the shared disk {disk} in the SAN or hypervisor")
+        raise NoRoom(reason, remedy=_shared_remedy(too_small[0]))
     raise _no_room_error(reason, too_small)
+
+
+def _shared_remedy(backing: Backing) -> str:
+    """Return what to enlarge if a shared disk has no room."""
+    devices = [disk.device for disk in backing.group.disks] if backing.group else [backing.device]
+    names = " or ".join(map(_describe, devices))
+    return f"enlarge the shared disk {names} in the SAN or hypervisor"
 
 
 def _requested_size(
@@ -319,7 +344,7 @@ def _requested_size(
 def _no_room_error(reason: str, too_small: Sequence[Backing]) -> NoRoom:
     """Return the error that says what to enlarge on each node that lacks space."""
     remedies = []
-    for node, device, group in too_small:
+    for node, device, group, _ in too_small:
         if group:
             members = " or ".join(_describe(disk.device) for disk in group.disks)
             storage = f"{members}, or add a disk to the volume group {group.name} with vgextend"
@@ -333,7 +358,8 @@ def _describe(device: BlockDevice) -> str:
     """Return the name and size of a device, and what else must grow with it."""
     parents = errors.join_names([parent.name for parent in device.parents])
     hint = {
-        "part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown",
+        "part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown; "
+        f"for a SAN, see {SAN_MANUAL}",
         "mpath": f", on each of its paths {parents}",
         "lvm": ": use lvextend",
     }.get(device.kind, f", on {parents}" if parents else "")
@@ -342,9 +368,13 @@ def _describe(device: BlockDevice) -> str:
 
 def _steps(backing: Backing, target_size: int) -> list[Step]:
     """Return the steps that grow one node's disk to the target size."""
-    node, device, group = backing
+    node, device, group, extended_to = backing
     if device.size >= target_size:
         return []
+    if extended_to:
+        members = [disk.device for disk in group.disks] if group else device.parents
+        maps = [ResizeMap(node, member) for member in members if member.size < member.limit]
+        return [*maps, RefreshVolume(node, device)]
     if group is None:
         return [ResizeMap(node, device)]
     steps: list[Step] = []

@@ -91,7 +91,7 @@ class ResizePhysicalVolume(Enlarge):
 
 
 class ExtendVolume(Enlarge):
-    """Enlarge the logical volume below DRBD.
+    """Enlarge a logical volume.
 
     new_size: in bytes.
     """
@@ -109,6 +109,19 @@ class ExtendVolume(Enlarge):
         self.node.run(
             ["lvextend", "--size", f"{self._new_size}b", self._device.name], timeout=RESIZE_TIMEOUT
         )
+
+
+class RefreshVolume(Enlarge):
+    """Give a shared logical volume the size to which the other node has extended it."""
+
+    def __init__(self, node: Node, device: BlockDevice) -> None:
+        super().__init__(node)
+        self._device = device
+        self.title = f"read the new size of {device.name}"
+
+    def apply(self) -> None:
+        """Load the volume's table again. This does not write to the disk."""
+        self.node.run(["lvchange", "--refresh", self._device.name], timeout=RESIZE_TIMEOUT)
 
 
 class ResizeMirror(Enlarge):

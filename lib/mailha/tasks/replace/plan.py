@@ -38,6 +38,7 @@ from mailha.steps import (
     fencing,
     fencing_changes,
     local_mail,
+    luns,
     proofs,
     queue_mounts,
     watch_timer,
@@ -232,6 +233,7 @@ def require_shared_disks(view: View, pair: Pair) -> None:
                 remedy="give the mail disk this name on the new machine, as "
                 f"/etc/multipath.conf or iSCSI do on {pair.active.name}",
             )
+        luns.require_usable([pair.standby], device)
 
 
 def _file_system_uuid(node: Node, device: str) -> str:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import itertools
 from functools import partial
 from typing import Mapping, Sequence
 
@@ -13,7 +14,7 @@ from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import Node
 from mailha.products.product import Volume
 from mailha.site import source_mounts
-from mailha.steps import disk, drbd, proofs
+from mailha.steps import disk, drbd, luns, proofs
 from mailha.steps.corosync import CommonNetwork
 from mailha.tasks.setup.steps import data
 
@@ -127,6 +128,8 @@ class DiskQuestions:
         self._original = original
         reuse = reuse and self._questions.is_given("disk")
         self._has_asked_unencrypted |= reuse
+        for problem in luns.find_without_map(self._hosts):
+            self._terminal.warn(str(problem))
         shared = disk.shared_disks(self._hosts)
         free = {host.name: disk.free_disks(host, shared) for host in self._hosts}
         names = self._ask_disks(shared, free, directories, reuse)
@@ -226,6 +229,9 @@ class DiskQuestions:
                 "the machines have different numbers of disks for the mail",
                 remedy="specify the same number of disks for each machine",
             )
+        first, second = self._hosts
+        for name, other_name in itertools.product(self._devices(first), self._devices(second)):
+            luns.require_two_disks(first, name, second, other_name)
 
     def _confirm_disk(
         self, host: Node, name: str, scan_seconds: float, *, is_reusable: bool
@@ -348,7 +354,7 @@ class DiskQuestions:
 
         limit: the maximum number of disks.
 
-        Raises errors.Failed for a disk that is in use.
+        Raises errors.Failed for a disk that is in use, or that is only one path to a SAN.
         """
         names = text.split()
         if len(hosts) > 1:
@@ -356,13 +362,16 @@ class DiskQuestions:
                 return ""
             if not all(name.startswith("/dev/") for name in names):
                 return "that is not a device"
-        if len({disk.device(name) for name in names}) < len(names):
+        devices = disk.resolve(hosts[0], [disk.device(name) for name in names])
+        if len(set(devices)) < len(devices):
             return "the same disk is named twice"
         for host in hosts:
             for name in names:
                 disk.capacity(host, name)
                 if name.startswith("/"):
                     disk.require_free([host], name)
+        for name in names:
+            luns.require_usable(hosts, disk.device(name))
         return "" if len(names) <= limit else f"specify at most {limit} disks"
 
     # DRBD
