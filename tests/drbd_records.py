@@ -34,17 +34,17 @@ class Answer(NamedTuple):
 
 
 @functools.cache
-def records() -> dict[tuple[str, str, str], Answer]:
+def records(file: Path = FILE) -> dict[tuple[str, str, str], Answer]:
     """Return the answers by state, node and command, in the order of their recording."""
     answers = {}
-    for state, node, command, stdout, code, stderr in _RECORD.findall(FILE.read_text()):
+    for state, node, command, stdout, code, stderr in _RECORD.findall(file.read_text()):
         answers[state, node, command] = Answer(int(code), stdout, stderr)
     return answers
 
 
-def render(answers: dict[tuple[str, str, str], Answer]) -> str:
+def render(answers: dict[tuple[str, str, str], Answer], head: str = HEAD) -> str:
     """Return the text of a file with these answers."""
-    text = HEAD
+    text = head
     for (state, node, command), (code, stdout, stderr) in answers.items():
         text += f"=== {state} | {node}# {command}\n{stdout}--- exit {code}\n{stderr}"
     return text

@@ -96,3 +96,10 @@ def run(lab: Any, node: str, name: str, page: str = "", **words: str) -> str:
 
 def _pattern(words: Dict[str, str]) -> "re.Pattern[str]":
     return re.compile(r"\b(?:" + "|".join(map(re.escape, words)) + r")\b")
+
+
+def from_document(page: str, word: str, **words: str) -> str:
+    """Return the shell block of a page in docs/ that contains a word. words: as for script()."""
+    text = (MANUAL.parent / "docs" / page).read_text()
+    [block] = [block for block in re.findall(r"```sh\n(.*?)```", text, re.DOTALL) if word in block]
+    return _pattern(words).sub(lambda match: words[match.group()], block) if words else block

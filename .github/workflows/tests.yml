@@ -30,6 +30,7 @@ jobs:
           - journey docker
           - journey dovecot
           - journey drbd
+          - journey san
           - journey exim
           - journey kopano
           - journey previous

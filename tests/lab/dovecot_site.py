@@ -90,6 +90,17 @@ postconf -e myhostname=mail.town.example mydestination=localhost \\
 """
 """Virtual users in a file. One system user owns their mail."""
 
+AS_SHIPPED = f"""
+useradd --create-home anna
+echo anna:{PASSWORD} | chpasswd
+echo 'postmaster: anna' >/etc/aliases
+postconf -e myhostname=mail.town.example mydestination=town.example,localhost \\
+    alias_maps=hash:/etc/aliases
+newaliases
+{START}
+"""
+"""A system user, whose inbox in /var/mail is written by Postfix itself."""
+
 SYSTEM = f"""
 for user in anna bert; do useradd --create-home $user; done
 printf '%s:{PASSWORD}\\n' anna bert | chpasswd

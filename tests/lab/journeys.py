@@ -9,15 +9,19 @@ stage reads back every acknowledged message. After each stage, conftest.py fills
 from __future__ import annotations
 
 import contextlib
+import re
+import time
 
 import pytest
 
 from bare_machines import ADDRESS
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
-from mirrored import LONG_TIMEOUT, Traffic, active, other, task
+from mirrored import LONG_PAUSE, LONG_TIMEOUT, Traffic, active, other, query, task
 from waiting import PATIENCE, wait_for
 from whole_sites import sh, succeeds, tar_succeeded, wait_for_pair, words
+
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 
 @contextlib.contextmanager
@@ -71,6 +75,28 @@ def switch_over(lab, traffic, caller):
     assert f"and {node} can take over" in succeed(lab, caller, "switchover", "--yes")
     assert active(lab) == other(lab, node)
     traffic.flows("after the switchover")
+
+
+def reboot(lab, node):
+    """Reboot a machine with its own kernel. Only the cluster may unmount the disk."""
+    boot, since = sh(lab, node, f"cat {BOOT_ID}"), time.time()
+    query(lab, node, "systemctl reboot")
+    wait_for(f"the boot of {node}", lambda: query(lab, node, f"grep -v {boot} {BOOT_ID}"),
+             timeout=LONG_TIMEOUT, max_pause=LONG_PAUSE)
+    journal = sh(lab, node, f"journalctl -o cat -b {boot.replace('-', '')} --since @{since:.0f}")
+    before, stopped, _ = journal.partition("Stopped pacemaker.service")
+    assert stopped, f"{node} was fenced"
+    assert not re.findall(r"Stopping (?:open-iscsi|blk-avail|multipathd).*|Unmounting .*", before)
+
+
+def reboot_active_node(lab, traffic):
+    """Reboot the active node under mail, end the traffic, and read back each message."""
+    node = active(lab)
+    traffic.flows("before the reboot")
+    reboot(lab, node)
+    traffic.flows("after the reboot")
+    assert active(lab) == other(lab, node)
+    traffic.require_all()
 
 
 def fail_script_and_resume(lab):

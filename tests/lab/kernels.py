@@ -30,8 +30,25 @@ PACKAGES = ("user-mode-linux", "libeatmydata1")
 KERNEL = "/usr/lib/lab-kernel"
 """Not in /opt, where `mailha setup` would take it for data and copy it to the mail disk."""
 
-VOLUMES = Recipe("volumes", ("lvm2", "udev"))
-"""The packages for a machine with volume groups."""
+WITHOUT_PRESET = "rm /etc/systemd/system-preset/00-lab.preset"
+"""Lets packages enable their units, which the image forbids."""
+
+ENABLE_AS_DEBIAN = """
+export SYSTEMCTL_SKIP_SYSV=1
+systemctl unmask systemd-logind.service
+systemctl enable remote-fs.target
+for record in /var/lib/systemd/deb-systemd-helper-enabled/*.wants/*; do
+    case ${record##*/} in
+        apache2.* | mariadb.* | pcsd*) ;;       # the image has them only for other tests
+        *) systemctl enable "${record##*/}" ;;
+    esac
+done
+"""
+
+ORDINARY = Recipe("ordinary", ("apparmor", "lvm2", "udev"), WITHOUT_PRESET, ENABLE_AS_DEBIAN)
+"""What Debian's installer gives a server with volume groups, and the image lacks."""
+
+PACKAGE_LIST = "var/lib/dpkg/status"
 
 NICE = -8
 """The priority of a machine and of its session on the host. It is ten times slower than a node, so
@@ -71,7 +88,7 @@ export HOME=/dev/shm TMPDIR=/dev/shm
 # The flag t turns discards off. On a busy host, those of mkfs take so long that DRBD disconnects.
 nice -n {NICE} taskset --cpu-list $(cat {CORE_FILE}) chroot {KERNEL} \
     linux.uml seccomp=on umid=$me mem=1100M root=/dev/ubda rw init=/usr/sbin/lab-init \
-    initcall_blacklist=harddog_miscdev_init softdog.nowayout=0 \
+    initcall_blacklist=harddog_miscdev_init softdog.nowayout=0 lsm=apparmor \
     ubdat=/dev/san-$me ubdbt=/dev/san-$me-mail "$@" con=null con0=null,fd:1 &
 machine=$!
 # The kernel starts a session. A host with autogroups shares its cores by the priority of sessions.
@@ -129,8 +146,7 @@ class Kernels(Lab):
 
     def __init__(self, name, *, disks, layers, provision, **options):
         (size,) = disks.values()
-        # The uppermost layer determines which packages are installed.
-        super().__init__(name, init="/usr/sbin/kernel", layers=(*layers, VOLUMES),
+        super().__init__(name, init="/usr/sbin/kernel", layers=(*layers, ORDINARY),
                          provision=[*provision, self._install],
                          disks={"alice": 4096, "bob": 4096, "alice-mail": size, "bob-mail": size},
                          **options)
@@ -148,6 +164,7 @@ class Kernels(Lab):
         for path, text, mode in (
                 (CORE_FILE.lstrip("/"), f"{core}\n", 0o644),
                 ("usr/sbin/kernel", INIT, 0o755), ("usr/sbin/lab-init", MACHINE_INIT, 0o755),
+                (PACKAGE_LIST, _packages_of(self.plan.layers), 0o644),
                 ("etc/cards", "\n".join(cards) + "\n", 0o644),
                 ("etc/systemd/system/cards.service", NETWORK, 0o644),
                 ("usr/lib/systemd/system/mailha-watch.timer.d/lab.conf", HOURLY, 0o644),
@@ -155,11 +172,9 @@ class Kernels(Lab):
             (disk / path).parent.mkdir(parents=True, exist_ok=True)
             (disk / path).write_text(text)
             (disk / path).chmod(mode)
-        for unit, target in (("cards", "sysinit"), ("ssh", "multi-user")):
-            wants = disk / f"etc/systemd/system/{target}.target.wants"
-            wants.mkdir(parents=True, exist_ok=True)
-            directory = "/etc" if unit == "cards" else "/lib"
-            (wants / f"{unit}.service").symlink_to(f"{directory}/systemd/system/{unit}.service")
+        wants = disk / "etc/systemd/system/sysinit.target.wants"
+        wants.mkdir(parents=True, exist_ok=True)
+        (wants / "cards.service").symlink_to("/etc/systemd/system/cards.service")
 
     def shutdown(self, node, timeout=120.0):
         """Stop the cluster on a machine, and power it off. A normal shutdown may hang."""
@@ -210,6 +225,15 @@ class Kernels(Lab):
         options["timeout"] *= 10
         command = ["env", *(f"{name}={value}" for name, value in environment.items()), *argv]
         return self.client(*SSH, f"root@{self.plan.address(node)}", shlex.join(command), **options)
+
+
+def _packages_of(layers):
+    """Return dpkg's list with the packages of all layers. Each layer's list hides those below."""
+    entries = {}
+    for directory in layers:
+        for entry in Path(directory, PACKAGE_LIST).read_text().strip().split("\n\n"):
+            entries.setdefault(entry.partition("\n")[0], f"{entry}\n\n")
+    return "".join(entries.values())
 
 
 def _kernel():

@@ -13,7 +13,7 @@ from bare_machines import wait_for_end_of_fencing
 from dovecot_site import PASSWORD
 from drbd_pair import (USER, VOLUME, file_system, set_up, shows, single_server,
                        slow_down_operations, volumes)
-from journeys import messages_to, succeed, switch_over
+from journeys import messages_to, reboot_active_node, succeed, switch_over
 from ledger import book
 from mailha.cluster.drbd_handler import FENCING_TIMEOUT, POWERED_OFF
 from mirrored import active, other, task, wait_for_both_copies
@@ -90,6 +90,11 @@ def test_grow_adds_a_size_on_both_nodes_while_mail_runs(lab, node, traffic):
 
 def test_standby_takes_over_after_a_power_cut(lab, node, traffic):
     traffic.cut_power(lab, node)
+
+
+def test_clean_reboot_stops_the_cluster_first(lab, node):
+    with messages_to(lab, USER, USER, PASSWORD, per_second=1) as sent:
+        reboot_active_node(lab, sent)
 
 
 def power_returns(lab, node):

@@ -54,8 +54,9 @@ GATE = (
     ("tests/lab/test_site_town.py", "bookworm"),
     ("tests/lab/test_restore.py", "bookworm"),
     ("tests/lab/test_bluemind_cluster.py", "bookworm"),
-    # A real DRBD. On two cores nothing starts next to these two, and only one pair after them.
+    # A real DRBD and SAN. On two cores, two of these run at a time, or one and an ordinary pair.
     ("tests/lab/test_journey_drbd.py", "bookworm"),
+    ("tests/lab/test_journey_san.py", "bookworm"),
     ("tests/lab/test_kernels.py", "bookworm"),
     # Power cuts during setup, and what earlier releases have stored.
     ("tests/lab/test_site_power_cuts.py", "bookworm"),
@@ -75,7 +76,7 @@ They start in this order. A fix voids all verdicts, so the files that depend on 
 first, and then the longest. Together they should take less than two and a half hours on two cores.
 """
 
-KERNELS = ("kernels*", "journey_drbd")
+KERNELS = ("kernels*", "journey_drbd", "journey_san")
 """The files whose machines are emulated, and run kernels of their own."""
 
 TOOLS = ("lab", "lab_*", "demo", "*_standin*")

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import san_records
 from cyrus_node import IMAPD_CONF, PARTITIONS, SPLIT_CONF, CyrusNode
 
 from mailha.common import errors
@@ -744,6 +745,27 @@ def test_unresponsive_disk_fails_within_the_timeout(
     waited.clear()
     node.do("monitor", interval=1, level=10, timeout=10000)
     assert waited[0] <= 4.0
+
+
+@pytest.mark.parametrize("state", ["no path", "all paths removed"])
+def test_outage_that_multipath_rides_out_restarts_nothing(
+        node: CyrusNode, monkeypatch: pytest.MonkeyPatch, state: str) -> None:
+    def hang(*arguments: object, **options: object) -> str:
+        raise DiskTimedOut("'/var/lib/cyrus' did not respond")
+
+    node.mount("/tmp", "tmpfs", "tmpfs")        # the system disk has the number of a recorded path
+    san_records.write_tree(node.root, "healthy")
+    for directory in ("/var/lib/cyrus", "/var/spool/cyrus"):
+        node.mount(directory, source="/dev/dm-1")
+    serving(node)
+    san_records.write_tree(node.root, state)
+    monkeypatch.setattr(data, "probe_write", hang)
+    for level in (0, 10, 0):
+        result = node.monitor(level=level)
+        assert result.code == 190 and "fails after 600 s" in result.err
+    monkeypatch.setattr(disk_hang, "MULTIPATH_TIMEOUT", 0.0)
+    assert node.monitor().code == 1
+    assert node.start().code == 5
 
 
 # validate-all and reload-agent

@@ -6,12 +6,15 @@ from __future__ import annotations
 import signal
 
 import pytest
+import san_records
 from fake_machine import Program, Script
 from hangs import monitor_until_hung, set_cluster_status
 from kopano_machine import ADDRESS
+from storage_tree import StorageTree
 
+from mailha.node import disks
 from mailha.node.cgroups import default_path
-from mailha.services import health
+from mailha.services import health, silence
 
 IMAP, POP3, HTTP = (ADDRESS, 143), (ADDRESS, 110), (ADDRESS, 236)
 SERVER_CGROUP = "/sys/fs/cgroup/system.slice/kopano-server.service"
@@ -50,6 +53,16 @@ def test_server_that_disconnects_the_monitor_is_not_restarted(node):
     assert_stays_degraded(node, "gateway seems full: it has 50 clients")
     node.stops()
     node.started()
+
+
+def test_silent_server_is_not_restarted_while_the_san_has_no_path(node, tmp_path, monkeypatch):
+    tree = StorageTree(tmp_path)
+    san_records.write_tree(tmp_path, "no path")
+    number = disks.device_number(tree.machine, san_records.VOLUME)
+    tree.mount("/var/lib/mysql", "ext4", san_records.VOLUME, device=number)
+    monkeypatch.setattr(silence, "find_outage", lambda machine: disks.find_outage(tree.machine))
+    node.started().script("server", HTTP).mode = "unresponsive"
+    assert_stays_degraded(node, "no path to /dev/san/mail", monitors=3)
 
 
 def test_unit_at_its_task_limit_is_not_restarted(node):
