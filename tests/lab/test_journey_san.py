@@ -102,7 +102,9 @@ def test_one_lost_path_is_a_warning_and_refuses_no_switchover(lab, traffic):
     result = task(lab, "alice", "status", "--probe")
     assert result.returncode == 1
     assert all(f"{node} has lost a path to" in words(result) for node in lab.plan.nodes)
-    switch_over(lab, traffic, "alice")
+    standby = other(lab, active(lab))
+    succeed(lab, standby, "switchover", "--yes")
+    assert active(lab) == standby
     for node in lab.plan.nodes:
         lab.heal_paths(node, [LAN])
         lab.wait_for_paths(node)
@@ -120,6 +122,8 @@ def test_delivery_is_deferred_while_the_directory_is_unmounted(lab, traffic):
     shows(lab, node, "mailq", "No space left on device")
     sh(lab, node, "crm_resource -r dovecot_site_mounts --meta -d is-managed")
     sh(lab, node, "crm_resource -r dovecot_site_mounts --refresh")
+    shows(lab, node, "findmnt /var/mail", "ext4")
+    traffic.flows("after the new mount")
     traffic.wait_for_all()
 
 
