@@ -164,7 +164,7 @@ class Kernels(Lab):
         for path, text, mode in (
                 (CORE_FILE.lstrip("/"), f"{core}\n", 0o644),
                 ("usr/sbin/kernel", INIT, 0o755), ("usr/sbin/lab-init", MACHINE_INIT, 0o755),
-                (PACKAGE_LIST, _packages_of(self.plan.layers), 0o644),
+                (PACKAGE_LIST, _packages_of([disk, *self.plan.layers]), 0o644),
                 ("etc/cards", "\n".join(cards) + "\n", 0o644),
                 ("etc/systemd/system/cards.service", NETWORK, 0o644),
                 ("usr/lib/systemd/system/mailha-watch.timer.d/lab.conf", HOURLY, 0o644),
@@ -230,9 +230,9 @@ class Kernels(Lab):
 def _packages_of(layers):
     """Return dpkg's list with the packages of all layers. Each layer's list hides those below."""
     entries = {}
-    for directory in layers:
-        for entry in Path(directory, PACKAGE_LIST).read_text().strip().split("\n\n"):
-            entries.setdefault(entry.partition("\n")[0], f"{entry}\n\n")
+    for file in filter(Path.exists, [Path(directory, PACKAGE_LIST) for directory in layers]):
+        for entry in file.read_text().strip().split("\n\n"):
+            entries.setdefault(entry.strip().partition("\n")[0], f"{entry}\n\n")
     return "".join(entries.values())
 
 
