@@ -19,6 +19,7 @@ from mailha.node.machine import Machine
 from mailha.services import release
 from mailha.site.backup import DIRECTORY
 from mailha.steps import runner
+from mailha.steps import sudo_rules
 from mailha.tasks import description
 from mailha.tasks.restore import counters, databases, extracted, places, queues
 from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
@@ -328,9 +329,11 @@ def test_directory_that_cannot_be_listed_is_named(saved, tmp_path, monkeypatch, 
     assert (exchange.mail / "bert/dovecot-uidlist").read_text() != UIDLIST
 
 
-def test_sudo_rule_of_the_site_is_taken_from_the_backup(saved):
+def test_sudo_rule_of_an_older_backup_is_only_named_for_visudo(saved):
     rule, file = "web ALL=(vmail) /usr/bin/doveadm", "/etc/sudoers.d/web"
     passwd = "web:x:33:33::/:/bin/false\nadmin:x:1000:1000::/home/admin:/bin/sh\n"
     fill(saved, {"etc/passwd": passwd, "etc/group": "", file[1:]: f"admin ALL=ALL\n{rule}\n"})
-    assert ExtractedBackup(str(saved)).sudo_rules == {file: [rule]}
+    rules = ExtractedBackup(str(saved)).sudo_rules
+    [planned], [warning] = sudo_rules.describe(rules), sudo_rules.install(Machine("/none"), rules)
+    assert planned.endswith(f"with visudo: the rules for web (from {file})") and planned in warning
     assert ExtractedBackup(str(saved), [file]).sudo_rules == {}

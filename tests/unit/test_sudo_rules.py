@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The sudo rules of the site's accounts are compared, and setup and restore bring them along."""
+"""Which accounts sudo is asked for, and what setup and check do with its answers.
+
+tests/contract/test_steps_needs.py has the real sudo.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,8 @@ from fake_pair import serving_pair
 
 from mailha.check.needs import facts as needs
 from mailha.check.needs import sudo
+from mailha.check.node import Facts, parse
+from mailha.findings.readiness import readiness
 
 RULE = "suite ALL=(vmail) NOPASSWD: /usr/bin/doveadm"
 FILE, SETUP = "/etc/sudoers.d/suite", "setup --answers /root/answers"
@@ -18,6 +23,9 @@ admin:x:1000:1000::/home/admin:/bin/sh
 nagios:x:120:120::/var/lib/nagios:/bin/false
 zabbix:x:121:121::/var/lib/zabbix:/bin/false
 """
+LISTING = b"User suite may run the following commands on a:\n    (vmail) /usr/bin/doveadm s3cret\n"
+NO_RULE = b"User suite is not allowed to run sudo on b.\n"
+ASK = ["sh", "-ec", sudo.LIST]
 
 
 @pytest.fixture
@@ -29,52 +37,46 @@ def pair():
         machine.write("/etc/passwd", PASSWD)
         machine.write("/etc/group", "root:x:0:\nwww-data:x:33:\nstaff:x:50:suite\n")
         machine.write("/root/answers", "", 0o600)
-        machine.children.answer(["visudo", "-c", "-f", "-"])
+        machine.children.answer(ASK, stdout=LISTING if machine is pair.alice else NO_RULE)
     return pair
 
 
 def reported(pair):
+    facts = {}
     for machine in (pair.alice, pair.bob):
         with machine.process():
-            found = sudo.collect(machine, pair.site.contents)
-        machine.facts["needs"] = needs.NeedsFacts(sudo=found)
-    facts = {name: machine.facts["needs"] for name, machine in pair.machines.items()}
-    return [finding.found for finding in needs.find_problems(facts, ["alice"], [])]
+            found = needs.NeedsFacts(sudo_accounts=sudo.collect(machine, pair.site.contents))
+        text = Facts("", 0, needs=found).to_json()
+        assert "s3cret" not in text and '"sudo"' not in text, "1.3 reads its own format there"
+        facts[machine.name] = machine.facts["needs"] = parse(text).needs
+    findings = list(needs.find_problems(facts, ["alice"], []))
+    assert not readiness(findings, "bob").switchover
+    return [(finding.check, finding.level, finding.node) for finding in findings]
 
 
-def repair(pair, options=""):
+@pytest.mark.parametrize("text", [RULE, "%www-data ALL=ALL", "#33 ALL=ALL", "@include ../more"])
+def test_rule_on_one_node_refuses_no_switchover(pair, text):
+    pair.alice.write("/etc/more", RULE)
+    pair.alice.write(FILE, text)
+    assert reported(pair) == [("sudo-rule", "note", "bob")]
+
+
+@pytest.mark.parametrize("trial", [LISTING, LISTING.replace(b"vmail", b"root")])
+def test_setup_shows_the_rule_and_installs_it_only_if_sudo_agrees(pair, trial):
+    pair.alice.write(FILE, RULE)
+    pair.bob.children.answer(["unshare"], stdout=trial)
     assert reported(pair)
-    result = pair.run(f"{SETUP} {options}")
-    assert result.code == 0, result
-    return " ".join((result.out + result.err).split())
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        RULE,
-        "%www-data ALL=(root) \\\n  NOPASSWD: /bin/true",
-        "Defaults:suite !requiretty",
-        "Cmnd_Alias MAIL = /usr/bin/doveadm\nUser_Alias WEB = suite, x\nWEB ALL = MAIL",
-    ],
-)
-@pytest.mark.parametrize("file", [FILE, sudo.FILE])
-def test_standby_gets_the_sudo_rule_of_the_site(pair, file, text):
-    own = pair.bob.read(sudo.FILE)
-    pair.alice.write(file, f"admin ALL=(ALL) ALL\n{text}\n")
-    assert reported(pair) == [f"bob lacks a sudo rule for an account of the site, from {file}"]
-    assert f"{text.split()[-1]} (from {file})" in repair(pair, "--dry-run")
-    repair(pair)
-    [copy] = pair.bob.glob("/etc/sudoers.d/*")
-    assert not reported(pair) and "admin" not in pair.bob.read(copy)
-    assert pair.bob.path(copy).stat().st_mode & 0o777 == 0o440 and pair.bob.read(sudo.FILE) == own
+    result = pair.run(SETUP)
+    said = " ".join((result.out + result.err).split())
+    assert result.code == 0 and f"suite ALL=(vmail) /usr/bin/doveadm s3cret (from {FILE})" in said
+    assert bool(pair.bob.glob("/etc/sudoers.d/*")) == (trial == LISTING) != ("visudo" in said)
 
 
 @pytest.mark.parametrize(
     "file, text",
     [
         (FILE, "admin ALL=(suite) ALL\n%staff ALL=ALL\nnagios, zabbix ALL=/bin/true"),
-        (FILE, f"# {RULE}\nDefaults env_reset\nCmnd_Alias UNUSED = /bin/true"),
+        (FILE, f"# {RULE}\nDefaults env_reset\nCmnd_Alias UNUSED = /bin/suite"),
         (f"{FILE}.dpkg-old", RULE),
     ],
 )
@@ -83,30 +85,23 @@ def test_rule_of_the_machine_is_no_difference(pair, file, text):
     assert not reported(pair)
 
 
-def test_same_rule_in_another_form_is_no_difference(pair):
-    pair.alice.write(FILE, RULE.replace("ALL", "alice"))
-    pair.bob.write("/etc/sudoers.d/50-web", "suite\tbob = (vmail) NOPASSWD:/usr/bin/doveadm # web")
-    assert not reported(pair)
+@pytest.mark.parametrize("own", [FILE, "/etc/sudoers.d", "suite"])
+def test_answer_keeps_a_rule_on_its_machine(pair, own):
+    pair.alice.write(sudo.FILE, "User_Alias WEB = suite")
+    pair.alice.write(FILE, "WEB ALL=ALL")
+    site = pair.site.contents._replace(machine=[own])
+    assert not sudo.named_accounts(pair.alice, site)["suite"].is_of_site
 
 
-def test_earlier_version_of_the_rule_is_replaced_and_kept(pair):
+@pytest.mark.parametrize("answer", [{"code": 1}, {"stdout": b"something else"}, {"takes": 99}])
+def test_sudo_that_fails_is_reported(pair, answer):
     pair.alice.write(FILE, RULE)
-    pair.bob.write(FILE, "suite ALL=ALL\n", 0o440)
-    assert f"{FILE} on bob is replaced" in repair(pair, "--dry-run")
-    assert f"its previous version is {FILE}.before-mailha" in repair(pair)
-    assert pair.bob.read(f"{FILE}.before-mailha") == "suite ALL=ALL\n" and not reported(pair)
+    pair.alice.children.answer(ASK, **answer)
+    assert reported(pair) == [("sudo-rule", "note", "alice")]
 
 
-@pytest.mark.parametrize("own", ["admin ALL=ALL\n", "admin, suite ALL=ALL\n", "@include /etc/a\n"])
-def test_file_with_a_rule_of_the_administrator_is_not_overwritten(pair, own):
-    pair.alice.write(FILE, RULE)
-    pair.bob.write(FILE, own)
-    repair(pair)
-    assert pair.bob.read(FILE) == own and not reported(pair)
-
-
-def test_rule_that_visudo_refuses_is_not_put_in_place(pair):
-    pair.alice.write(FILE, RULE)
-    pair.bob.children.answer(["visudo", "-c", "-f", "-"], code=1, stderr=b"syntax error")
-    assert "with visudo: on bob: syntax error" in repair(pair)
-    assert not pair.bob.glob("/etc/sudoers.d/*")
+def test_copies_of_1_3_without_an_original_are_a_note(pair):
+    for machine in (pair.alice, pair.bob):
+        machine.write(FILE, f"{sudo.UNVERIFIED_HEADER}\n{RULE}")
+        machine.children.answer(ASK, stdout=LISTING)
+    assert reported(pair) == [("sudo-granted", "note", "alice"), ("sudo-granted", "note", "bob")]

@@ -81,7 +81,7 @@ def standby_changes(
         items.append(("  Installs", text if names[1:] else names[0]))
     if software.remove:
         items.append(("  Removes", " ".join(software.remove)))
-    items += [("  sudo", text) for text in sudo_rules.describe(pair.standby, rules)]
+    items += [("  sudo", text) for text in sudo_rules.describe(rules)]
     if conflicts:
         items.append(("  Masks", f"{' '.join(conflicts)}, which would use a port of the site"))
     return items

@@ -1,98 +1,134 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Give a machine the sudo rules of the site's accounts; see mailha.check.needs.sudo.
+"""Give the site's accounts the sudo rights of the original; see mailha.check.needs.sudo.
 
-Only those statements are copied, so the administrators' rules stay as they are on each machine.
+Each account gets a file that names only this account. sudo first reads that file in a private mount
+namespace, so a rule that would grant something else is never in force.
 """
 
 from __future__ import annotations
 
-import os
-from itertools import chain
-from typing import Mapping, Sequence
+from dataclasses import asdict
+from typing import Any, Mapping
 
 from mailha.check.needs import sudo
+from mailha.check.needs.sudo import SudoAccount, SudoRights
 from mailha.common import errors
+from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.node import Node, local
+from mailha.pair.node import Node, local, shell
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.services import contents
 from mailha.site.model import Pair
 from mailha.steps.step import Step
 
-HEADER = "# The rules for the accounts of the mail site. mailha has copied them."
+Rules = Mapping[str, Any]
+"""The members of each SudoAccount on the original, by name."""
 
-Rules = Mapping[str, Sequence[str]]
-"""The statements, by the file that has them on the source."""
+WITH_FILE = """cd "${1%/*}"; mount -n -t tmpfs -o mode=750 trial "$PWD"; cp -a . "$PWD"
+rm -f "$1"; umask 337; cat >"$1"; visudo -c -f "$1" >/dev/null; shift; exec "$@"
+"""
+"""Covers a directory with a copy, writes stdin to a file in the copy, and runs a command."""
 
 
 @remote("sudo_rules.read")
-def _read(machine: Machine, listed: str) -> dict[str, list[str]]:
-    is_used = machine.files.exists(sudo.PROGRAM)
-    return sudo.site_rules(machine, contents.parse(listed)) if is_used else {}
+def read(machine: Machine, listed: str) -> dict[str, Any]:
+    """Return the Rules of this machine."""
+    rules = {}
+    for name, account in sudo.read(machine, contents.parse(listed)).items():
+        if account.is_of_site and (account.rights.rules or account.error):
+            if account.unverified:
+                account.error = f"{account.unverified[0]} is itself a copy that was never verified"
+            rules[name] = asdict(account)
+    return rules
 
 
 @remote("sudo_rules.missing")
 def _missing(machine: Machine, rules: Rules) -> Rules:
-    lines = sudo.statements(machine).values() if machine.files.exists(sudo.PROGRAM) else ()
-    present = set(map(sudo.digest, chain.from_iterable(lines)))
-    return {path: rules[path] for path in rules if set(map(sudo.digest, rules[path])) - present}
+    def is_equal(name: str) -> bool:
+        original = documents.load(SudoAccount, rules[name]).rights
+        try:
+            return bool(original.rules) and sudo.ask(machine, name) == original
+        except errors.Failed:  # sudo or the account is not installed yet
+            return False
+
+    return {name: rules[name] for name in rules if not is_equal(name)}
 
 
 def lacking(pair: Pair) -> Rules:
-    """Return the site's rules in each file of which the standby lacks a statement."""
-    rules = pair.active.call(_read, listed=pair.site.contents.to_json())
+    """Return the site's accounts that have other rights on the standby."""
+    rules = pair.active.call(read, listed=pair.site.contents.to_json())
     return pair.standby.call(_missing, rules=rules) if rules else {}
 
 
-def describe(node: Node, rules: Rules) -> list[str]:
-    """Return each statement that a node gets, for the administrator to confirm."""
+def describe(rules: Rules) -> list[str]:
+    """Return the rights that a node gets, for the administrator to confirm."""
     texts = []
-    for path, lines in rules.items():
-        texts += [errors.printable(f"{line} (from {path})") for line in lines]
-        if path != sudo.FILE and node.exists(path):
-            texts.append(f"{path} on {node.name} is replaced, unless it has other accounts' rules")
+    for name, members in rules.items():
+        account = documents.load(SudoAccount, members)
+        texts.append(
+            _by_hand(name, account, account.error) if account.error else _quote(name, account)
+        )
     return texts
+
+
+def _quote(name: str, account: SudoAccount) -> str:
+    rules = "; ".join(f"{name} ALL={rule}" for rule in account.rights.rules)
+    rules = rules or f"the rules for {name}"
+    return errors.printable(f"{rules} (from {' '.join(account.files)})")
+
+
+def _by_hand(name: str, account: SudoAccount, reason: str) -> str:
+    return f"{reason}; check this, and add it with visudo: {_quote(name, account)}"
 
 
 @remote("sudo_rules.install")
 def install(machine: Machine, rules: Rules) -> list[str]:
-    """Write the rules that this machine lacks. Return remarks."""
+    """Write the rules with which an account gets exactly its original rights. Return remarks."""
     remarks = []
-    for source, lines in _missing(machine, rules).items():
+    for name, members in _missing(machine, rules).items():
+        account = documents.load(SudoAccount, members)
         try:
-            remarks += _install_file(machine, source, lines)
+            _install_file(machine, name, account)
         except errors.Failed as error:
-            remarks.append(f"warning: add the rules from {source} with visudo: {error.reason}")
+            remarks.append(f"warning: {_by_hand(name, account, error.reason)}")
     return remarks
 
 
-def _install_file(machine: Machine, source: str, lines: Sequence[str]) -> list[str]:
-    """Write one file. It replaces only a file that has nothing but rules for the same accounts."""
-    node, files = local(machine), sudo.statements(machine)
-    users = set().union(*map(sudo.users_of, lines))
-    first = f"{sudo.DIRECTORY}/{os.path.basename(source)}"
-    for path in (first, f"{first}-site"):
-        is_plain = not machine.files.link(path) and "include" not in machine.files.text(path)
-        old = files.get(path, [])
-        is_earlier_version = set(old) <= {*lines, *sudo.for_accounts(old, users)}
-        if is_plain and is_earlier_version and all(sudo.users_of(line) <= users for line in old):
-            break
-    else:
-        raise errors.Failed(f"{path} on {node.name} has other rules")
-    others = list(chain.from_iterable(files[name] for name in files if name != path))
-    present = set(map(sudo.digest, others))
-    new = [line for line in lines if sudo.digest(line) not in present]
-    # An alias that is defined twice shows only in the whole configuration.
-    node.run(["visudo", "-c", "-f", "-"], stdin="\n".join([*others, *new, ""]))
-    remarks = []
+def _install_file(machine: Machine, name: str, account: SudoAccount) -> None:
+    # sudo ignores a file whose name has a dot.
+    node, path = local(machine), f"{sudo.DIRECTORY}/mailha-{name.replace('.', '+')}"
+    if account.error:
+        raise errors.Failed(account.error)
+    text = _verified_text(machine, name, account.rights, path)
     if machine.files.exists(path):
-        saved = path + BACKUP_SUFFIX  # sudo ignores a name with a dot
-        node.run(["cp", "-a", "--backup=numbered", "--", path, saved])
-        remarks.append(f"{path} is replaced; its previous version is {saved}")
-    node.make_directory(sudo.DIRECTORY, 0o750)
-    node.write(path, "\n".join([HEADER, *new, ""]), 0o440)
-    return remarks
+        old = machine.files.text(path).splitlines()
+        is_own = all(line.startswith((f'"{name}" ', f'Defaults:"{name}" ')) for line in old[1:])
+        if old[:1] != [sudo.HEADER] or not is_own:
+            raise errors.Failed(f"{path} on {node.name} has been edited")
+        node.run(["cp", "-a", "--backup=numbered", "--", path, path + BACKUP_SUFFIX])
+    node.write(path, text, 0o440)
+
+
+def _verified_text(machine: Machine, name: str, original: SudoRights, path: str) -> str:
+    """Return the text of a file with which sudo lists the original rights. Raises errors.Failed."""
+
+    def rights_with(text: str) -> SudoRights:
+        wrapper = ["unshare", "--mount", "--propagation=private", *shell(WITH_FILE, path)]
+        return sudo.ask(machine, name, wrapper=wrapper, stdin=text)
+
+    text = f"{sudo.HEADER}\n"
+    own = rights_with(text).rules
+    text += "".join(f'"{name}" ALL={rule}\n' for rule in original.rules if rule not in own)
+    defaults = original.defaults.removeprefix(rights_with(text).defaults).removeprefix(", ")
+    # The listing does not show whether a default for a target user overrides these.
+    if defaults and "Defaults>" not in original.bound_defaults:
+        text += f'Defaults:"{name}" {defaults}\n'
+    if rights_with(text) != original:
+        raise errors.Failed(
+            f"with a copy, 'sudo -l -U {name}' would not show the original's rules and defaults"
+        )
+    return text
 
 
 class CopySudoRules(Step):
@@ -101,12 +137,12 @@ class CopySudoRules(Step):
     def __init__(self, node: Node, rules: Rules) -> None:
         super().__init__(node)
         self._rules = rules
-        self.title = f"copy the sudo rules of the site's accounts from {' '.join(rules)}"
+        self.title = f"copy the sudo rules of {' '.join(rules)}, if they grant the same here"
 
     def done(self) -> bool:
-        """Return True if the node has all statements."""
+        """Return True if each account has its original rights."""
         return not self.node.call(_missing, rules=self._rules)
 
     def apply(self) -> str:
-        """Write the files. A file that visudo refuses is only a warning."""
+        """Write the files. A rule that cannot be copied is only a warning."""
         return "\n".join(self.node.call(install, rules=self._rules))

@@ -26,7 +26,7 @@ from mailha.site.docker import engine, storage
 from mailha.site.packages import BASE
 from mailha.site.places import topmost
 from mailha.status.gather import View
-from mailha.steps import apt, docker, packages, private_ports, rpm, skeleton
+from mailha.steps import apt, docker, packages, private_ports, rpm, skeleton, sudo_rules
 
 FILE, CIB = f"{backup.DIRECTORY}/description.json", f"{backup.DIRECTORY}/cib.xml"
 FORMAT = 1
@@ -53,6 +53,7 @@ class Description:
     base_units: the running units of the operating system, such as rsyslog, with their packages.
     skeleton: the logs and directories outside the paths; see mailha.steps.skeleton.
     parents: in the same form, the closed directories above the paths. An archive lacks them.
+    sudo: see sudo_rules.Rules; None if they are not recorded.
 
     firewalls: the rules of each node, as text.
     closed: the site's ports that strangers could not reach, each with the networks that could.
@@ -77,6 +78,7 @@ class Description:
     closed: dict[str, list[str]] = field(default_factory=dict)
     queues: list[str] = field(default_factory=list)
     networks: list[str] = field(default_factory=list)
+    sudo: dict[str, Any] | None = None
 
 
 def add_machine(
@@ -89,6 +91,7 @@ def add_machine(
     for subject, add in (
         ("parent directories", _add_parents),
         ("packages", _add_software),
+        ("sudo rules", _add_sudo),
         ("firewalls", _add_firewalls),
         ("containers", _add_containers),
     ):
@@ -124,6 +127,10 @@ def _add_software(machine: Machine, view: View, site: Contents, result: Descript
         }
     for function in (skeleton.collect, skeleton.link_targets):
         result.skeleton += node.call(function, timeout=timeout)
+
+
+def _add_sudo(machine: Machine, view: View, site: Contents, result: Description) -> None:
+    result.sudo = sudo_rules.read(machine, site.to_json())
 
 
 def _add_firewalls(machine: Machine, view: View, site: Contents, result: Description) -> None:

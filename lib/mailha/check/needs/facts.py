@@ -12,7 +12,7 @@ from mailha.check.needs.accounts import AccountFacts
 from mailha.check.needs.interfaces import InterfaceFacts
 from mailha.check.needs.paths import PathFacts
 from mailha.check.needs.programs import ProgramFacts
-from mailha.check.needs.sudo import SudoFacts
+from mailha.check.needs.sudo import SudoAccount
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.disks import filesystems
@@ -26,7 +26,7 @@ from mailha.services import contents
 class NeedsFacts:
     """The facts of one node. The interfaces are listed by resource.
 
-    paths, sudo: None in a pair without a site.
+    paths, sudo_accounts: None in a pair without a site.
     resolves: see resolver.collect().
     """
 
@@ -34,7 +34,7 @@ class NeedsFacts:
     accounts: AccountFacts = field(default_factory=AccountFacts)
     programs: ProgramFacts = field(default_factory=ProgramFacts)
     paths: PathFacts | None = None
-    sudo: SudoFacts | None = None
+    sudo_accounts: dict[str, SudoAccount] | None = None
     resolves: bool | None = None
 
 
@@ -61,7 +61,7 @@ def add_site(machine: Machine, cib: Cib, facts: NeedsFacts) -> None:
     site = contents.read(machine)
     if any(unit.listens_on_any([resolver.PORT]) for unit in site.units):
         facts.resolves = None       # the name server moves with the mail
-    facts.sudo = sudo.collect(machine, site)
+    facts.sudo_accounts = sudo.collect(machine, site)
     search = paths.PathSearch(machine, site,
                               [disk.value("directory").rstrip("/") for disk in filesystems(cib)])
     facts.paths = replace(search.named(), changed=search.changed())
@@ -82,5 +82,6 @@ def find_problems(facts: Mapping[str, NeedsFacts], active_nodes: Collection[str]
             yield from programs.find_problems(used.programs, present.programs, active, standby)
             if used.resolves and present.resolves is False:
                 yield resolver.finding(active, standby)
-            if used.sudo and present.sudo:
-                yield from sudo.find_problems(used.sudo, present.sudo, standby)
+            if used.sudo_accounts is not None and present.sudo_accounts is not None:
+                yield from sudo.find_problems(used.sudo_accounts, present.sudo_accounts, active,
+                                              standby)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The sudo rules of the site's accounts, such as the one with which a web application runs doveadm.
 
-Each machine keeps its own sudo configuration. So statements are compared, in whichever file they
-stand. The rules are silent about administrators, the operating system and monitoring agents.
+Each machine keeps its own sudo configuration, and a line means nothing without the rest of it. So
+only `sudo -l` says what an account may do. The files are searched just for the accounts to ask for.
 """
 
 from __future__ import annotations
@@ -11,16 +11,18 @@ import hashlib
 import os
 import re
 from dataclasses import dataclass, field
-from typing import Collection, Iterable, Iterator
+from typing import Collection, Iterator, Mapping, Sequence
 
 from mailha.check.companions import BY_SETUP
 from mailha.check.needs import accounts, sources
+from mailha.common import errors
 from mailha.findings import catalog
-from mailha.findings.finding import WARNING, Finding
+from mailha.findings.finding import NOTE, WARNING, Finding
+from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.site.packages import SITE, kind_of
-from mailha.site.places import is_within, read_text
+from mailha.site.places import is_within, matches, read_text
 from mailha.sync.account_files import is_system, members_of, read_rows
 from mailha.sync.system_accounts import (
     ADMIN_GROUPS,
@@ -35,86 +37,155 @@ PROGRAM, FILE, DIRECTORY = "/usr/bin/sudo", "/etc/sudoers", "/etc/sudoers.d"
 _AGENTS = "nagios icinga sensu cmk-agent Debian-snmp prometheus xymon ansible".split()
 """Accounts of the machine whose name is not that of their package."""
 
-_ALIAS = re.compile(r"(\w+)_Alias (\w+) ?=(.*)")
-_USERS = re.compile(r"(?:Defaults:)?((?:[^ ,]+ ?, ?)*[^ ,]+)")
+HEADER = "# mailha has copied these rules, and has verified them with sudo."
+UNVERIFIED_HEADER = "# The rules for the accounts of the mail site. mailha has copied them."
+"""Release 1.3 copied single lines, without those that limited them."""
+
+TIMEOUT = 15.0
+"""For all accounts together. sudo waits for DNS if /etc/hosts lacks the host name."""
+
+MAX_MEMBERS = 20
+"""A larger group consists of persons, and asking for each would take too long."""
+
+LIST = 'sudo -n -l -U "$1"; printf "\\0"; sudo -n -ll -U "$1"'
 
 
 @dataclass
-class SudoFacts:
-    """The statements on one node, as digests: a command may have a password.
+class SudoRights:
+    """What sudo lists for an account, in the syntax of sudoers.
 
-    needed: those for the site's accounts, by file.
+    bound_defaults: those for a command or a target user. They apply to all accounts.
+    digest: of all that, and of the long listing; "" if there is no rule.
     """
 
-    needed: dict[str, list[str]] = field(default_factory=dict)
-    present: list[str] = field(default_factory=list)
+    rules: list[str] = field(default_factory=list)
+    defaults: str = ""
+    bound_defaults: str = ""
+    digest: str = ""
 
 
-def collect(machine: Machine, site: Contents) -> SudoFacts:
-    """Return the facts of this node. Raises errors.Failed."""
-    facts = SudoFacts()
-    if machine.files.exists(PROGRAM):
-        for path, lines in site_rules(machine, site).items():
-            facts.needed[path] = list(map(digest, lines))
-        for lines in statements(machine).values():
-            facts.present += map(digest, lines)
-    return facts
+@dataclass
+class SudoAccount:
+    """An account on one node.
+
+    files: those of sudo that name it. copies, unverified: those of them with each of our headers.
+    is_of_site: False if the account or one of the files belongs to the machine.
+    error: why its rights are unknown.
+    """
+
+    files: list[str] = field(default_factory=list)
+    copies: list[str] = field(default_factory=list)
+    unverified: list[str] = field(default_factory=list)
+    is_of_site: bool = False
+    rights: SudoRights = field(default_factory=SudoRights)
+    error: str = ""
 
 
-def digest(statement: str) -> str:
-    """Return a digest that does not depend on the spaces around punctuation."""
-    return hashlib.sha256(os.fsencode(re.sub(r" ?([,=:()]) ?", r"\1", statement))).hexdigest()[:16]
-
-
-def statements(machine: Machine, host: str = "") -> dict[str, list[str]]:
-    """Return the statements of each file that sudo reads. A rule for this host is one for ALL."""
-    names = [name for name in machine.files.names(DIRECTORY) if not re.search(r"\.|~$", name)]
-    host = (host or os.uname().nodename).partition(".")[0]
-    own_host = re.compile(rf"^([^=]* ){re.escape(host)}(\.[\w.-]+)?(?= ?=)")
-    result = {}
-    for path in (FILE, *(f"{DIRECTORY}/{name}" for name in sorted(names))):
-        text = read_text(machine, path).replace("\\\n", " ")
-        text = re.sub(r"(?m)^\s*(#|@include).*|[ \t]#(?!\d).*", "", text)
-        lines = [" ".join(line.split()) for line in text.split("\n") if line.strip()]
-        result[path] = [own_host.sub(r"\1ALL", line) for line in lines]
+def collect(machine: Machine, site: Contents) -> dict[str, SudoAccount]:
+    """Return the result of read() with digests for texts, because a command may have a password."""
+    result = read(machine, site)
+    for account in result.values():
+        rights = account.rights
+        defaults = _digest(repr([sorted(rights.defaults.split(", ")), rights.bound_defaults]))
+        rules = sorted(set(map(_digest, rights.rules)))
+        account.rights = SudoRights(rules, defaults, digest=rights.digest)
     return result
 
 
-def site_rules(machine: Machine, site: Contents, host: str = "") -> dict[str, list[str]]:
-    """Return the statements for the site's accounts, with their aliases, by file."""
-    files = statements(machine, host)
-    lines = []
-    for path in files:
-        if not is_within(path, site.machine):
-            lines += files[path]
-    if not lines:
+def _digest(text: str) -> str:
+    return hashlib.sha256(os.fsencode(text)).hexdigest()[:32]
+
+
+def read(machine: Machine, site: Contents) -> dict[str, SudoAccount]:
+    """Return the accounts that sudo's files name, with their rights. Raises errors.Failed."""
+    result = named_accounts(machine, site) if machine.files.exists(PROGRAM) else {}
+    deadline = machine.clock.monotonic() + TIMEOUT
+    for name, account in result.items():
+        try:
+            account.rights = ask(machine, name, max(0.1, deadline - machine.clock.monotonic()))
+        except errors.Failed as error:
+            account.error = error.reason
+    return result
+
+
+def ask(
+    machine: Machine,
+    name: str,
+    timeout: float = TIMEOUT,
+    wrapper: Sequence[str] = (),
+    stdin: str = "",
+) -> SudoRights:
+    """Ask sudo for the rights of an account. Raises errors.Failed."""
+    command = [*wrapper, "sh", "-ec", LIST, "sh", name]
+    try:
+        output = machine.children.run(command, timeout=timeout, stdin=os.fsencode(stdin)).stdout
+    except ChildFailed as error:
+        said = os.fsdecode(error.stderr).strip().rpartition("\n")[2]
+        raise errors.Failed(errors.printable(said) or error.reason) from None
+    short, _, long = os.fsdecode(output).partition("\0")
+    sections = dict(re.findall(r"(?m)^(\w+) .*:\n((?: .*\n)+)", short))
+    if "User" not in sections:
+        if "is not allowed to run sudo" not in short:
+            raise errors.Failed(f"'sudo -l -U {name}' prints an unknown format")
+        return SudoRights()
+    rules = re.findall(r" +(.*)\n", sections["User"])
+    # The headings name the host, and from sudo 1.9.15 on the file.
+    entries = re.sub(r"(?m)^(Matching|User|Sudoers entry)\b.*", "", long)
+    defaults, bound = (sections.get(word, "").strip() for word in ("Matching", "Runas"))
+    return SudoRights(rules, defaults, bound, _digest(repr([rules, entries])))
+
+
+def named_accounts(machine: Machine, site: Contents) -> dict[str, SudoAccount]:
+    """Return the accounts whose name, id, group or alias is a word in sudo's files."""
+    texts = _read_files(machine)
+    if not texts:
         return {}
-    chosen = for_accounts(lines, _site_accounts(machine, site))
-    rules = {}
-    for path in files:
-        if found := [line for line in files[path] if line in chosen]:
-            rules[path] = found
-    return rules
+    words = {}
+    for path, text in texts.items():
+        without_targets = re.sub(r"#(?!\d).*|\(.*?\)", " ", text)
+        words[path] = set(re.findall(r"[%#\w./@$-]+", without_targets))
+    of_site, result = _site_accounts(machine, site), {}
+    for name, names in _spellings(machine, of_site).items():
+        for path in texts:
+            if names & words[path]:
+                names.update(re.findall(r"(?m)^\s*User_Alias\s+(\w+)", texts[path]))
+        files = [path for path in texts if names & words[path]]
+        if files and name != "root":
+            result[name] = SudoAccount(
+                files,
+                [path for path in files if texts[path].startswith(HEADER)],
+                [path for path in files if texts[path].startswith(UNVERIFIED_HEADER)],
+                name in of_site and not any(is_within(path, site.machine) for path in files),
+            )
+    return result
 
 
-def for_accounts(lines: Collection[str], names: Iterable[str]) -> set[str]:
-    """Return the statements for these users and %groups, and the aliases that they use."""
-    aliases = list(filter(None, map(_ALIAS.match, lines)))
-    users = set(names)
-    for alias in aliases:
-        if alias[1] == "User" and users.intersection(re.split("[ ,]+", alias[3])):
-            users.add(alias[2])
-    chosen = [line for line in lines if users & users_of(line)]
-    for line in chosen:  # the list grows
-        words = re.findall(r"\w+", line)
-        chosen += [alias[0] for alias in aliases if alias[2] in words and alias[0] not in chosen]
-    return set(chosen)
+def _read_files(machine: Machine) -> dict[str, str]:
+    texts, patterns = {}, [FILE, f"{DIRECTORY}/*"]
+    for pattern in patterns:  # the list grows
+        for path in map(os.path.normpath, matches(machine, pattern)):
+            if path in texts or (pattern.endswith("*") and re.search(r"(\.[^/]*|~)$", path)):
+                continue
+            texts[path] = read_text(machine, path)
+            for is_directory, name in re.findall(r'[@#]include(dir)?\s+"?([^"\s]+)', texts[path]):
+                included = os.path.join(os.path.dirname(path), name)
+                patterns.append(f"{included}/*" if is_directory else included)
+    return texts
 
 
-def users_of(statement: str) -> set[str]:
-    """Return the users, %groups and aliases for which a statement applies."""
-    match = _USERS.match(statement)
-    return set(re.split(" ?, ?", match[1])) if match and not _ALIAS.match(statement) else set()
+def _spellings(machine: Machine, of_site: Collection[str]) -> dict[str, set[str]]:
+    """Return the words that stand for each user."""
+    rows = read_rows(machine, (USERS, GROUPS))
+    result = {name: {name, f"#{row[2]}"} for name, row in rows[USERS].items()}
+    by_gid: dict[str, list[str]] = {}
+    for name, row in rows[USERS].items():
+        by_gid.setdefault(row[3], []).append(name)
+    for group, row in rows[GROUPS].items():
+        members = result.keys() & {*members_of(row), *by_gid.get(row[2], ())}
+        if f"%{group}" in of_site and len(members) <= MAX_MEMBERS:
+            for name in members:
+                result[name] |= {f"%{group}", f"%#{row[2]}"}
+    return result
 
 
 def _site_accounts(machine: Machine, site: Contents) -> set[str]:
@@ -140,10 +211,43 @@ def _site_accounts(machine: Machine, site: Contents) -> set[str]:
     return names
 
 
-def find_problems(used: SudoFacts, present: SudoFacts, standby: str) -> Iterator[Finding]:
-    """Yield the files whose rules for the site the standby lacks."""
-    for path, digests in used.needed.items():
-        if not set(digests).issubset(present.present):
-            text = f"{standby} lacks a sudo rule for an account of the site, from {path}"
-            why = "After a failover, the program that relies on this rule fails."
-            yield Finding(catalog.SUDO_RULE, WARNING, text, why, BY_SETUP, standby)
+def find_problems(
+    used: Mapping[str, SudoAccount], present: Mapping[str, SudoAccount], active: str, standby: str
+) -> Iterator[Finding]:
+    """Yield the accounts whose rights differ. Mail may not need a rule, so a lack is a note."""
+    for name in sorted({*used, *present}):
+        ours, theirs = used.get(name, SudoAccount()), present.get(name, SudoAccount())
+        first, second = ours.rights, theirs.rights
+        is_unknown = bool(ours.error or theirs.error)
+        for node, account, other in (active, ours, theirs), (standby, theirs, ours):
+            if account.unverified and (account.rights.rules or account.error):
+                if first.digest != second.digest and not is_unknown:
+                    yield _granted(node, name, account.unverified, WARNING)
+                elif other.unverified or is_unknown:  # no original is left to compare with
+                    yield _granted(node, name, account.unverified, NOTE)
+        if theirs.copies and set(second.rules) - set(first.rules) and not is_unknown:
+            yield _granted(standby, name, theirs.copies, WARNING)
+        if not ours.is_of_site:
+            continue
+        why = "After a failover, a program that relies on sudo may fail."
+        if is_unknown:
+            text = f"sudo does not list the rights of {name}: {ours.error or theirs.error}"
+            remedy = f"compare 'sudo -ll -U {name}' on both nodes"
+            node = active if ours.error else standby
+            yield Finding(catalog.SUDO_RULE, NOTE, text, why, remedy, node)
+        elif first.rules and (first.rules, first.defaults) != (second.rules, second.defaults):
+            files = errors.join_names(ours.files)
+            text = f"{standby} lacks the same sudo rules and defaults for {name}, from {files}"
+            yield Finding(catalog.SUDO_RULE, NOTE, text, why, BY_SETUP, standby)
+
+
+def _granted(node: str, name: str, files: Sequence[str], level: str) -> Finding:
+    return Finding(
+        catalog.SUDO_GRANTED,
+        level,
+        f"on {node}, sudo may allow {name} more than the original of {errors.join_names(files)}",
+        "mailha has written this copy, but sudo does not show that the original grants the same.",
+        f"compare 'sudo -ll -U {name}' on both nodes; then remove the copy, or correct it with "
+        "'visudo -f' and delete its first line",
+        node,
+    )

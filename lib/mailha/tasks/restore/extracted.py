@@ -10,6 +10,7 @@ import re
 import stat
 import time
 from pathlib import Path
+from dataclasses import asdict
 from typing import Any, Collection, Iterator
 
 from mailha.check.needs import sudo
@@ -110,10 +111,18 @@ class ExtractedBackup:
         return read_text(self.files, closed_ports.FILE)
 
     @property
-    def sudo_rules(self) -> dict[str, list[str]]:
-        """The sudo rules of the site's accounts, by file. --ignore FILE leaves a file out."""
-        site = self.site._replace(machine=[*self.site.machine, *self.ignored])
-        return sudo.site_rules(self.files, site, self.facts.node)
+    def sudo_rules(self) -> dict[str, Any]:
+        """Description.sudo. --ignore FILE leaves out the accounts that this file names."""
+        rules = dict(self.facts.sudo or {})
+        if self.facts.sudo is None:
+            for name, account in sudo.named_accounts(self.files, self.site).items():
+                account.error = "the backup does not record what sudo allowed"
+                rules[name] = asdict(account)
+        for name, members in list(rules.items()):
+            is_ignored = any(is_within(path, self.ignored) for path in members["files"])
+            if is_ignored or name in self.ignored or not members["is_of_site"]:
+                del rules[name]
+        return rules
 
     @property
     def is_readable_by_all(self) -> bool:

@@ -69,7 +69,7 @@ class MachineRestore(Restore):
         if changes.renumber:
             yield f"These accounts get new ids: {', '.join(changes.renumber)}."
         yield from software.plan(self.machine, saved, self.record)
-        for text in sudo_rules.describe(self.node, saved.sudo_rules):
+        for text in sudo_rules.describe(saved.sudo_rules):
             yield f"sudo, for the site's accounts: {text}"
         left = {*saved.site.machine, *saved.facts.software.get("snaps", ())}
         if left := left.union(*saved.site.local.values()):
