@@ -25,6 +25,9 @@ UNKNOWN_USER = "no-such-user"
 SYSTEM_USER_FIELD = "system_groups_user"
 """A field that only system users have."""
 
+RELOAD_PAUSE = 1.0
+"""Seconds before a second attempt. A reload replaces the socket, and ends the auth process."""
+
 MAX_LINES = 20
 """Maximum number of lines to read from a user list.
 
@@ -67,7 +70,9 @@ def names(machine: Machine, path: str, timeout: float) -> list[str]:
     return [answer[2] for answer in answers if answer[0] == "LIST"]
 
 
-def _query(machine: Machine, path: str, request: str, timeout: float) -> list[list[str]]:
+def _query(
+    machine: Machine, path: str, request: str, timeout: float, *, may_retry: bool = True
+) -> list[list[str]]:
     """Send a request, and return the reply as lines of fields. A long list is truncated.
 
     Raises UserdbUnavailable.
@@ -89,6 +94,9 @@ def _query(machine: Machine, path: str, request: str, timeout: float) -> list[li
                 if len(answers) > MAX_LINES:
                     break
     except ConnectionFailed as error:
+        if may_retry and error.cause in ("missing", "refused", "reset", "closed"):
+            machine.clock.sleep(min(RELOAD_PAUSE, time_left() / 2))
+            return _query(machine, path, request, time_left(), may_retry=False)
         raise UserdbUnavailable(
             f"Dovecot's user database does not answer: {error.reason}", is_silent=not answers
         ) from None
