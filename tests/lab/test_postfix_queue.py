@@ -170,6 +170,30 @@ assert child.connection.recv(1000) == b""
 """)
 
 
+MILTER = f"""
+import socket
+listener = socket.socket(socket.AF_UNIX)
+listener.bind("{LOCAL}/run/dkim/socket")
+listener.listen()
+queue._units_with_sockets = lambda machine, inodes: ["dkim.service"]
+queue.unmount(machine, *places)
+"""
+
+
+def test_milter_with_a_new_directory_in_the_chroot_starts_after_the_unmount(node):
+    node.mount()
+    node.sh(f"""install -d -o mail -g postfix -m 2750 {LOCAL}/run/dkim
+cat >/usr/local/bin/systemctl <<'END'
+#!/bin/sh
+[ $1 = stop ] || runuser -u mail -- {LISTEN} {LOCAL}/run/dkim/socket
+END
+chmod +x /usr/local/bin/systemctl""")
+    node.python(MILTER)
+    assert node.sh(f"stat -c '%U %G %a' {LOCAL}/run/dkim") == "mail postfix 2750"
+    node.mount()
+    assert node.sh(f"stat -c %U {LOCAL}/run/dkim/socket") == "mail"
+
+
 MESSAGES = f"""
 mkdir -p {SHARED}/deferred/A {SHARED}/deferred/B
 cd {SHARED}/deferred; touch A/A1 A/A2 B/B1 B/B2; chown -R postfix .

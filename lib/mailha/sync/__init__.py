@@ -32,7 +32,7 @@ catching_up, freshness        profile=site: a starting node first gets its peer'
 outdated                      the record that a node runs with an old configuration
 snapshots                     recognize a sender that was restored from a snapshot
 receiving, installing         the receiver
-safe_paths                    file operations that do not follow symbolic links
+safe_paths, empty_copies      file operations that do not follow symbolic links
 comparing, manifest           how the nodes differ, and the state they last agreed on
 kept, restoring               the copies of overwritten and deleted files
 hooks                         the commands that run after a change

@@ -18,13 +18,14 @@ import stat
 from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
-from mailha.node import labels, mounts
+from mailha.node import editor, labels, mounts
 from mailha.node.files import sync_directory
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable
 from mailha.products.postfix import integrity, ownership
 from mailha.products.postfix.ownership import MAILDROP
 from mailha.services.contents import REHEARSAL
+from mailha.sync import empty_copies
 
 ACTIVE = "active"
 """The subdirectory for messages that are being delivered. It belongs to Postfix's user."""
@@ -163,10 +164,11 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     if shared == local:
         return      # the start action mounted nothing
     table = mounts.mounts(machine)
-    units = []
+    units, sockets = [], []
     if _was_mounted_by_start(machine, table, shared, local, timeout):
         units = units_listening_in_queue(machine, local)
         if units:
+            sockets = list(_sockets_in_queue(machine, local))
             machine.children.run(["systemctl", "stop", *units], timeout=timeout)
         # This also detaches the mounts below it. The unmount is lazy so that a shell whose working
         # directory is there does not get the node fenced. Such a shell keeps the disk busy, and the
@@ -177,9 +179,23 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
         if shared:
             _unbind(machine, shared, local, timeout)
         _restore_fstab_mounts(machine, [mount.mount_point for mount in table.below(local)], timeout)
+        if shared and sockets:
+            machine.children.bounded(lambda: _copy_socket_directories(shared, local, sockets),
+                                     timeout=min(timeout / 4, 5.0))
     finally:
         if units:
             machine.children.run(["systemctl", "start", *units], timeout=timeout)
+
+
+def _copy_socket_directories(shared: str, local: str, sockets: Sequence[str]) -> bytes:
+    """Give the local queue the directories that were made while the shared one covered it."""
+    for socket in sockets:
+        for parent in reversed(pathlib.Path(os.path.normpath(socket)).parents):
+            part = str(parent).removeprefix(local)
+            if str(parent).startswith(f"{local}/") and not os.path.lexists(parent):
+                with editor.locate(shared, part) as (directory, name):
+                    empty_copies.create(local, empty_copies.describe(part, directory, name))
+    return b""
 
 
 def _kill_probes(machine: Machine) -> None:
@@ -238,11 +254,14 @@ def units_listening_in_queue(machine: Machine, local: str) -> list[str]:
     These services started while the shared queue was mounted, and their socket directory is not
     bind-mounted from the local queue. They keep the disk busy, so unmount() restarts them.
     """
+    inodes = set[int]().union(*_sockets_in_queue(machine, local).values())
+    return sorted(set(_units_with_sockets(machine, inodes)))
+
+
+def _sockets_in_queue(machine: Machine, local: str) -> dict[str, list[int]]:
     table = mounts.mounts(machine)
-    return sorted(set(_units_with_sockets(machine, {
-        inode for path, inodes in machine.sockets.unix_listeners().items()
-        if mounts.is_at_or_below(path, local) and table.find(path).mount_point == local
-        for inode in inodes})))
+    return {path: inodes for path, inodes in machine.sockets.unix_listeners().items()
+            if mounts.is_at_or_below(path, local) and table.find(path).mount_point == local}
 
 
 def _units_with_sockets(machine: Machine, inodes: set[int]) -> Iterator[str]:
