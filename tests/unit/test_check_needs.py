@@ -188,3 +188,18 @@ def test_pause_of_an_update_has_the_remedy_of_the_update():
 def test_old_reason_of_config_sync_is_not_shown_as_the_present_one(present, shown):
     finding = degraded_sync(present)
     assert (finding and finding.found.partition(": ")[2]) == shown
+
+
+@pytest.mark.parametrize("is_service, level", [(False, "note"), (True, "warning")])
+def test_what_only_a_job_needs_refuses_no_switchover(alice, bob, is_service, level):
+    timer = SiteUnit("filter.timer", "jobs")
+    site = SITE._replace(units=[timer, *SITE.units] if is_service else [timer])
+    for node in (alice, bob):
+        node.write(contents.FILE, site.to_json())
+        node.write("/etc/cron.d/report", "@daily webmail report")
+        node.unit.update(User="webmail", ExecStart="{ path=/x ; argv[]=/x ; ignore_errors=no }")
+    alice.add_account()
+    alice.install("/x")
+    findings = compare(alice.facts(), bob.facts())
+    assert [finding.level for finding in findings] == [level] * 3
+    assert {finding.kind.effect.stops_switchover for finding in findings} == {level == "warning"}

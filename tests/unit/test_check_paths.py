@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from dataclasses import replace
 
@@ -17,13 +18,16 @@ from mailha.check.node import Facts, parse
 from mailha.check.site import SiteFacts
 from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
+from mailha.services import contents
 from mailha.services.contents import Contents, SiteUnit
 from mailha.site import packages
+from mailha.steps import new_paths
+from mailha.sync import peers
 
 SITE = Contents(
     units=[SiteUnit("filter.service", "services")],
     owned=["/etc/redis"],
-    mounts={"/srv": "/disk/srv"},
+    mounts={"/srv": "/disk/srv", "/var/log/moves": "/disk/var/log/moves"},
     machine=["/mnt/usb"],
 )
 CONF, STORE = "/etc/redis/redis.conf", "/usr/lib/jvm/jdk/lib/security/cacerts"
@@ -41,6 +45,7 @@ def nodes(tmp_path, monkeypatch):
     for server in servers:
         server.install("jdk", STORE, "/usr/share/doc/jdk/README")
         server.install("base", "/var/log/", "/var/cache/", "/var/backups/", "/var/tmp/", "/run/")
+        server.put(paths.RECORD, json.dumps({"time": server.machine.clock.wall()}))
     return servers
 
 
@@ -65,12 +70,10 @@ def configure(nodes, text, file=CONF):
 @pytest.mark.parametrize(
     "line, path, lacks",
     [
-        ("log_path = /var/log/app/app.log", "/var/log/app/app.log", "/var/log/app"),
-        ("log_path = /var/log/app/mail-%Y", "/var/log/app/", "/var/log/app"),
+        ("pid = /root/app/app.pid", "/root/app/app.pid", "/root/app"),
         ("ssl_cert = </root/.acme.sh/mail/cert.pem", "/root/.acme.sh/mail/cert.pem", ""),
         ("maps = hash:/root/map, hash:/etc/map", "/root/map", ""),
         ('key = "/root/my key"', "/root/my key", ""),
-        ("index = /var/cache/app/index/%u", "/var/cache/app/index/", "/var/cache/app"),
         ("command = /usr/bin/procmail -a x", "/usr/bin/procmail", ""),
     ],
 )
@@ -90,15 +93,14 @@ def test_standby_without_a_named_path_does_not_count_as_ready(nodes, line, path,
     [
         "/etc/filter/settings.py",
         "/etc/systemd/system/filter.service",
-        "/etc/cron.d/filter",
         "/etc/included",
     ],
 )
 def test_path_counts_in_any_file_of_the_site(nodes, file):
     configure(nodes, "include /etc/included")
-    configure(nodes, "run >>/var/log/filter/out", file)
-    nodes[0].put("/var/log/filter/")
-    assert reported(*nodes) == [f"bob lacks /var/log/filter, which {file} names"]
+    configure(nodes, "run /root/filter", file)
+    nodes[0].put("/root/filter/")
+    assert reported(*nodes) == [f"bob lacks /root/filter, which {file} names"]
 
 
 @pytest.mark.parametrize(
@@ -157,6 +159,110 @@ def test_paths_are_not_compared_twice_or_between_releases(nodes):
     assert not reported(alice, bob, installed={"redis": "2"})
     earlier = replace(facts_of(bob), needs=needs.NeedsFacts())
     assert not list(standby._paths(facts_of(alice), earlier, "bob"))
+
+
+def levels(alice, bob):
+    findings = list(standby._paths(facts_of(alice), facts_of(bob), "bob"))
+    return [finding.level for finding in findings], bool(readiness(findings, "bob").switchover)
+
+
+@pytest.mark.parametrize("file", ["/etc/cron.d/report", "/etc/report.conf"])
+def test_path_that_only_a_job_names_refuses_no_switchover(nodes, file):
+    configure(nodes, "@daily root report -c /etc/report.conf", "/etc/cron.d/report")
+    configure(nodes, "@daily root mkdir -p /root/report /var/log/report", file)
+    for path in ("/root/report/", "/var/log/report/"):
+        nodes[0].put(path)
+    assert levels(*nodes) == (["note"], False)
+    configure(nodes, "include /etc/included")
+    configure(nodes, "directory /root/report", "/etc/included")
+    assert levels(*nodes) == (["warning"], True)
+
+
+@pytest.fixture
+def send(nodes, monkeypatch):
+    """A function that sends alice's new paths to bob, and returns the number of logins so far."""
+    (alice, bob), requests = nodes, []
+    configure(nodes, SITE._replace(group="mail").to_json(), contents.FILE)
+    alice.put(new_paths.SENT)
+    peers.write(alice.machine, peers.Peer("bob", "192.0.2.12"))
+
+    def run_remote(machine, node, command, timeout, request):
+        requests.append(request)
+        yield new_paths.receive(bob.machine, request)
+
+    def send(occasion=""):
+        new_paths.send(alice.machine, occasion)
+        return len(requests)
+
+    monkeypatch.setattr(new_paths.records, "is_active", lambda machine, _: machine is alice.machine)
+    monkeypatch.setattr(new_paths.ssh, "run_remote", run_remote)
+    return send
+
+
+@pytest.mark.parametrize(
+    "path, is_named",
+    [
+        ("/var/log/dovecot-lda.log", False),
+        ("/var/log/app/mail/errors", False),
+        ("/var/spool/postfix/opendkim/", False),
+        ("/var/cache/app/", False),
+        ("/var/cache/app/index/", True),
+        ("/var/log/w/x/y/z/lda-2027", True),
+        ("/root/app/app.log", True),
+    ],
+)
+def test_standby_gets_a_new_log_or_directory_without_a_warning(nodes, send, path, is_named):
+    original, copy = (server.root / path[1:] for server in nodes)
+    configure(nodes, f"path = {path}" if is_named else "")
+    nodes[1].put("/var/spool/postfix/")
+    nodes[0].put(path, "private")
+    assert not reported(*nodes) and not copy.exists()
+    for mode in 0o700, 0o750:
+        original.chmod(mode)
+        send()
+        assert copy.stat().st_mode == original.stat().st_mode
+    assert copy.is_dir() or not copy.read_text()
+
+
+def test_new_paths_leave_alone_what_is_not_theirs(nodes, send):
+    alice, bob = nodes
+    unwanted = "moves/x.log zabbix/agent.log app-2027-01-02.log x.log.1 linked/x.log web/in/x.log"
+    for name in (*unwanted.split(), "own/x.log", "used.log", "web/x.log"):
+        alice.put(f"/var/log/{name}")
+    for path in ("/var/log/own/x.log", "/var/log/moves/", "/var/log/web/", "/srv/"):
+        bob.put(path)
+    logs = bob.root / "var/log"
+    (logs / "web").chmod(0o777)
+    for link, target in ("linked", "srv"), ("web/in", "../etc"), ("web/x.log", "../etc/x.log"):
+        (logs / link).symlink_to(f"../../{target}")
+    send()
+    (logs / "used.log").write_text("private")
+    kept = [logs / name for name in ("own", "own/x.log", "used.log")]
+    for path in kept:
+        path.chmod(0o700)
+    send()
+    assert not [name for name in unwanted.split() if (logs / name).exists()]
+    assert {path.stat().st_mode & 0o777 for path in kept} == {0o700}
+    assert (logs / "used.log").read_text() == "private"
+
+
+def test_log_that_cannot_be_created_is_reported(nodes, send):
+    (alice, bob), log = nodes, "/var/log/app.log"
+    configure(nodes, f"log = {log}")
+    alice.put(log)
+    for record in "", '{"time": 1}':  # an earlier release; the active node cannot send
+        bob.put(paths.RECORD, record)
+        assert levels(*nodes) == (["note"], False)
+    new_paths.receive(bob.machine, json.dumps([[log, 0o100600, 1, 1, "no-such-user", "", {}]]))
+    assert levels(*nodes) == (["warning"], True)
+    bob.put(log)
+    assert not reported(*nodes)
+
+
+def test_timer_logs_in_only_after_a_change_or_a_comparison(nodes, send):
+    assert (send("first"), send("first"), send("second")) == (1, 1, 2)
+    nodes[0].put("/var/log/new.log")
+    assert send("second") == 3
 
 
 def test_facts_have_no_part_of_a_secret(nodes):

@@ -16,6 +16,7 @@ from mailha.common import errors
 from mailha.common.errors import printable
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.services import contents
 from mailha.sync import control, hooks, settings
 from mailha.sync.comparing import NEWER
 from mailha.sync.control import NoSender
@@ -24,6 +25,7 @@ from mailha.sync.pause import Pause
 from mailha.sync.settings import SyncPlaces
 
 ANSWER_TIMEOUT = 10.0
+PATHS_TIMEOUT = 60.0
 DEFAULT_PUSH_TIMEOUT = 600.0
 
 MAX_PATHS_SHOWN = 20
@@ -98,6 +100,11 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
             f"{peer['node']}{': ' + peer['reason'] if peer['reason'] else ''}"
             for peer in incomplete),
             remedy=incomplete[0]["remedy"] or "'mailha sync status --all' shows the details")
+    if machine.files.exists(contents.FILE):     # only then is the whole tool installed
+        try:
+            machine.children.run(["mailha", "watch", "--send-paths"], timeout=PATHS_TIMEOUT)
+        except errors.Failed as error:
+            terminal.say(f"warning: the standby may lack new logs and directories: {error}")
 
 
 def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:

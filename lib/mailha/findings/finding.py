@@ -25,6 +25,9 @@ _TEXTS = ("level", "found", "why", "remedy", "node", "resource")
 
 _KIND_BY_LEVEL = {(catalog.FENCING_UNRELIABLE.name, WARNING): catalog.FENCING_UNRELIABLE,
                   (catalog.FIREWALL_DIFFERS.name, NOTE): catalog.FIREWALL_DIFFERS,
+                  (catalog.PROGRAM_MISSING.name, NOTE): catalog.JOB_PROGRAM_MISSING,
+                  (catalog.ACCOUNT_MISSING.name, NOTE): catalog.JOB_ACCOUNT_MISSING,
+                  (catalog.PATH_MISSING.name, NOTE): catalog.MINOR_PATH_MISSING,
                   (catalog.SITE_SETTING.name, NOTE): catalog.SITE_SETTING,
                   (catalog.SMTP_UNREACHABLE.name, CRITICAL): catalog.SMTP_UNREACHABLE,
                   (catalog.POSTFIX_QUEUE_STAYS.name, NOTE): catalog.POSTFIX_QUEUE_STAYS}

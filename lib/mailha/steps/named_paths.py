@@ -61,14 +61,14 @@ def add(pair: Pair, site: Contents) -> list[str]:
     if not lacking:
         return []
     missing = [path for path in {*lacking, *ancestors(lacking)} if is_within(path, present.absent)]
-    copies = active.call(skeleton.directories, paths=missing)
+    copies = active.call(skeleton.directories, paths=missing, logs=list(used.empty))
     # fail2ban does not start without its logs.
     logs = active.call(skeleton.collect, timeout=INVENTORY_TIMEOUT)
     copies += [copy for copy in logs if is_within(copy[0], lacking)]
     remarks = []
     if failures := standby.call(skeleton.create, copies=copies):
         remarks.append(f"warning: cannot create {join_names(failures)}")
-    if files := active.call(_with_content, lacking=lacking):
+    if files := active.call(_with_content, lacking=sorted(set(lacking) - set(used.empty))):
         options = ["-rlptgoAR", "--ignore-existing", "--from0", "--files-from=-"]
         rsync(active, standby, options, "/", "/", stdin="\0".join(files), timeout=COPY_TIMEOUT)
         remarks.append(

@@ -73,7 +73,7 @@ def create(root: str, copy: EmptyCopy, own_inode: int = 0) -> int:
         os.fchown(descriptor, uid, gid)
         os.fchmod(descriptor, mode)
         for attribute, value in copy.attributes.items():
-            with suppress(OSError):         # this file system or policy may not have it
+            with suppress(OSError):  # this file system or policy may not have it
                 os.setxattr(descriptor, attribute, bytes.fromhex(value))
         return status.st_ino
     finally:

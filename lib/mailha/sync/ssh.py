@@ -44,13 +44,16 @@ ALERT = "mailha alert test --for-peer"
 PUSH = "mailha sync push"
 """Sends the configuration now, before a switchover that is started on the standby."""
 
+CREATE_PATHS = "mailha watch --create-paths"
+"""Creates the empty logs and the directories that the active node lists on stdin."""
+
 JOIN = "mailha setup --join-task"
 """Grants a temporary root login to a command on a peer, such as `mailha update`.
 
 The peer's SSH key is accepted only if its hash is stored in the cluster; see mailha.pair.access.
 """
 
-ALLOWED_COMMANDS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)
+ALLOWED_COMMANDS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, CREATE_PATHS, JOIN)
 """The commands that may be run with the config-sync key, in addition to replication."""
 
 REPLY_FORMS = {

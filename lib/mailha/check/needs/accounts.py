@@ -49,6 +49,7 @@ class NeededAccount:
     groups: list[str] = field(default_factory=list)
     home: str = ""
     shell: str = ""
+    is_only_for_jobs: bool = False
 
 
 @dataclass
@@ -77,23 +78,30 @@ def collect(machine: Machine, service: ServiceSources) -> AccountFacts:
     facts.members = {name: row[3].split(",") for name, row in rows[GROUPS].items() if row[3]}
 
     uses: dict[str, dict[str, str]] = {USERS: {}, GROUPS: {}}
+
+    def use(table: str, name: str, user: str) -> None:
+        if name not in uses[table] or service.is_job(uses[table][name]):
+            uses[table][name] = user
+
     for table, name, unit in _named_by_units(service):
-        uses[table].setdefault(name, unit)
+        use(table, name, unit)
     _add_directory_accounts(machine, facts, rows, uses)
     for table, word, user in (*_used_by_files(service), *_used_by_processes(machine, service)):
         name = names_by_id[table].get(word, word)
         if not is_os_account(name):
-            uses[table].setdefault(name, user)
+            use(table, name, user)
 
     users = []
     for name in sorted(uses[USERS].keys() & rows[USERS].keys()):
         _, _, _, gid, _, home, shell = rows[USERS][name]
         primary = names_by_id[GROUPS].get(gid, gid)
-        uses[GROUPS].setdefault(primary, uses[USERS][name])
+        use(GROUPS, primary, uses[USERS][name])
         others = [group for group, members in facts.members.items() if name in members]
         users.append(NeededAccount(USERS, name, uses[USERS][name], primary, others, home, shell))
     facts.needed = [NeededAccount(GROUPS, name, uses[GROUPS][name])
                     for name in sorted(uses[GROUPS].keys() & rows[GROUPS].keys())] + users
+    for account in facts.needed:
+        account.is_only_for_jobs = service.is_job(account.used_by)
     return facts
 
 
@@ -216,6 +224,9 @@ def _missing(account: NeededAccount, number: int, present: AccountFacts, standby
     if account.table == USERS:
         command += ["--gid", account.group, "--no-create-home", "--home-dir", account.home or "/",
                     "--shell", account.shell]
-    return Finding(catalog.ACCOUNT_MISSING, WARNING,
+    row, level = catalog.ACCOUNT_MISSING, WARNING
+    if account.is_only_for_jobs:
+        row, level = catalog.JOB_ACCOUNT_MISSING, NOTE
+    return Finding(row, level,
                    f"{standby} lacks the {kind} {account.name}, which {account.used_by} uses", why,
                    shlex.join([*command, account.name]), standby)

@@ -5,7 +5,8 @@ config-sync copies a setting at once, but not the certificate in /root or the lo
 names. Both nodes read their own copy of the configuration, and try each word as a path.
 
 The rules are silent about what the active node lacks too, about comments and scripts, about
-temporary files, and about what belongs to the machine. A file that a service writes needs only its
+temporary files, and about what belongs to the machine. They report a log or its directory only if
+mailha.steps.new_paths cannot create it. Any other file that a service writes needs only its
 directory.
 """
 
@@ -25,7 +26,8 @@ from mailha.check.needs import sources
 from mailha.check.needs.programs import MAX_LINKS, TEMPORARY
 from mailha.common.errors import join_names, printable
 from mailha.findings import catalog
-from mailha.findings.finding import WARNING, Finding
+from mailha.findings.finding import NOTE, WARNING, Finding
+from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services.contents import Contents
@@ -40,6 +42,20 @@ _PATH = re.compile(r"""(?=["'](/[^"']+)["'])|(?<![\w./~*})-])(/[\w./+@-]+)""")
 _SKIPPED = (*TEMPORARY, "/proc", "/sys", "/dev", "/snap", "/etc/alternatives", DEFAULT_QUEUE)
 
 _is_output = matcher("/var/log/* /var/cache/* /var/backups/* *.log *.pid *.lock".split())
+_is_log = matcher(["/var/log/*", "*.log"])
+
+RECORD = "/var/lib/mailha/created-paths.json"
+MAX_AGE = 1800.0
+"""The active node sends its paths every ten minutes. An older record shows that this fails."""
+
+
+@dataclass
+class CreatedPaths:
+    """What this node has created as the standby, and the reason for each failure."""
+
+    time: float = 0.0
+    inodes: dict[str, int] = field(default_factory=dict)
+    failed: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass
@@ -49,11 +65,17 @@ class PathFacts:
     needed: those that exist and do not move, each with a file that names it.
     absent: of each path that does not exist, the beginning up to the first missing name.
     changed: the digest of each changed file of the site's packages.
+    empty: like needed, but an empty copy is enough.
+    of_jobs: the files among those that only jobs read.
+    failed: see CreatedPaths; None if the node has not been asked to create paths lately.
     """
 
     needed: dict[str, str] = field(default_factory=dict)
     absent: list[str] = field(default_factory=list)
     changed: dict[str, str] = field(default_factory=dict)
+    empty: dict[str, str] = field(default_factory=dict)
+    of_jobs: list[str] = field(default_factory=list)
+    failed: dict[str, str] | None = None
 
 
 class PathSearch:
@@ -73,21 +95,32 @@ class PathSearch:
     def named(self) -> PathFacts:
         """Return the needed and the absent paths."""
         facts, files = PathFacts(), sources.site_files(self._machine, self._site)
-        seen = {file.path for file in files}
+        jobs, seen = sources.job_units(self._site), {file.path for file in files}
+        of_jobs = [file for file in files if sources.is_job_file(file.path, jobs)]
+        self._search([file for file in files if file not in of_jobs], seen, facts)
+        self._search(of_jobs, seen, facts)
+        facts.of_jobs = [file.path for file in of_jobs]
+        # A word with a single slash may be a part of a key or a password.
+        facts.absent = sorted({path for path in facts.absent if path.count("/") > 1})
+        record = documents.read(self._machine, RECORD, CreatedPaths)
+        if record and self._machine.clock.wall() - record.time < MAX_AGE:
+            facts.failed = record.failed
+        return facts
+
+    def _search(
+        self, files: list[sources.ConfigurationFile], seen: set[str], facts: PathFacts
+    ) -> None:
         for file in files:  # the list grows by the included files
             for word in _words(file):
                 for path, status in self._walk(word):
                     reason = self._selection.why_not(path)
                     if status is None:
                         facts.absent.append(path)
-                    if reason == NOT_SELECTED and (needed := self._need(path, status, file.path)):
-                        facts.needed.setdefault(needed, file.path)
+                    if reason == NOT_SELECTED:
+                        self._add(path, status, file.path, facts)
                     elif not reason and status and path not in seen:
                         seen.add(path)
                         files += sources.read_files(self._machine, [path])
-        # A word with a single slash may be a part of a key or a password.
-        facts.absent = sorted({path for path in facts.absent if path.count("/") > 1})
-        return facts
 
     def changed(self) -> dict[str, str]:
         """Return PathFacts.changed."""
@@ -120,18 +153,19 @@ class PathSearch:
             elif not names:
                 yield path, status
 
-    def _need(self, path: str, status: os.stat_result | None, file: str) -> str:
-        """Return what the other node must have for the sake of a path, or ""."""
+    def _add(self, path: str, status: os.stat_result | None, file: str, facts: PathFacts) -> None:
+        """Add what the other node must have for the sake of a path."""
         if status is None and not _is_output(path):
-            return ""
-        if status is None or _is_written(path, status, file):
+            return
+        is_log = status and stat.S_ISREG(status.st_mode) and _is_log(path)
+        if status is None or (_is_written(path, status, file) and not is_log):
             path = os.path.dirname(path)
-        if area := re.match(r"/var/(log|cache)/([^/]+)", path):
-            if kind_of(area[2], area[2]) != SITE:
-                return ""
-            if area[1] == "cache":  # a service creates the directories below its own
-                path = area[0]
-        return path if path.count("/") > 1 and self._database.kinds(path) <= {SITE} else ""
+        area = re.match(r"/var/(log|cache)/([^/]+)", path)
+        if area and kind_of(area[2], area[2]) != SITE:
+            return
+        if path.count("/") > 1 and self._database.kinds(path) <= {SITE}:
+            is_empty = is_log or (area and not self._machine.files.link(path))
+            (facts.empty if is_empty else facts.needed).setdefault(path, file)
 
 
 def _words(file: sources.ConfigurationFile) -> list[str]:
@@ -157,7 +191,8 @@ def _is_written(path: str, status: os.stat_result, file: str) -> bool:
 
 def lacking(used: PathFacts, present: PathFacts) -> dict[str, str]:
     """Return the paths that the active node needs and the standby lacks, each with its file."""
-    return {path: file for path, file in used.needed.items() if is_within(path, present.absent)}
+    needed = {**used.needed, **used.empty}
+    return {path: file for path, file in needed.items() if is_within(path, present.absent)}
 
 
 def find_problems(
@@ -171,14 +206,23 @@ def find_problems(
 
     uncopied, data: the active node's SiteFacts.files, and its SiteFacts.directories.
     """
-    by_file: dict[str, list[str]] = {}
+    groups: dict[tuple[str, str, str], list[str]] = {}
     for path, file in sorted(lacking(used, present).items()):
+        level, remedy = NOTE if file in used.of_jobs else WARNING, BY_SETUP
+        if path in used.empty:
+            if present.failed is None:
+                level = NOTE
+            elif path in present.failed:
+                remedy = f"create it with its owner and mode; mailha cannot: {present.failed[path]}"
+            else:
+                continue  # the timer or the next switchover creates it
         if not is_within(path, data):  # "site-data" reports those
-            by_file.setdefault(file, []).append(path)
-    for file, paths in by_file.items():
+            groups.setdefault((file, level, remedy), []).append(path)
+    for (file, level, remedy), paths in groups.items():
+        kind = catalog.MINOR_PATH_MISSING if level == NOTE else catalog.PATH_MISSING
         text = printable(f"{standby} lacks {join_names(paths)}, which {file} names")
         why = "After a failover, the service or job that uses it may fail."
-        yield Finding(catalog.PATH_MISSING, WARNING, text, why, BY_SETUP, standby)
+        yield Finding(kind, level, text, why, remedy, standby)
     changed = [path for path in uncopied if used.changed.get(path) != present.changed.get(path)]
     if changed:
         text = f"{standby} lacks the changes to the packaged {join_names(changed)}"

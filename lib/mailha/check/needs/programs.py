@@ -16,7 +16,7 @@ from typing import Iterator, Sequence
 
 from mailha.check.needs.sources import COMMANDS, ServiceSources
 from mailha.findings import catalog
-from mailha.findings.finding import WARNING, Finding
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.commands import ENVIRONMENT
 from mailha.node.machine import Machine
 from mailha.node.mounts import is_at_or_below
@@ -37,11 +37,13 @@ class ProgramFacts:
     present: those on the node's own disks.
     missing: those that do not exist or are not executable, each with a unit or file that starts it.
     units: systemd's load state of each unit of the site.
+    of_jobs: the missing programs that only jobs start.
     """
 
     present: list[str] = field(default_factory=list)
     missing: dict[str, str] = field(default_factory=dict)
     units: dict[str, str] = field(default_factory=dict)
+    of_jobs: list[str] = field(default_factory=list)
 
 
 def collect(machine: Machine, service: ServiceSources) -> ProgramFacts:
@@ -64,8 +66,9 @@ def collect(machine: Machine, service: ServiceSources) -> ProgramFacts:
             facts.present.append(program)
             if mode == os.X_OK:
                 programs += [(name, mode, starter) for name in _interpreters(machine, path)]
-        else:
-            facts.missing.setdefault(program, starter)
+        elif program not in facts.missing or service.is_job(facts.missing[program]):
+            facts.missing[program] = starter
+    facts.of_jobs = [name for name, starter in facts.missing.items() if service.is_job(starter)]
     return facts
 
 
@@ -144,6 +147,9 @@ def find_problems(used: ProgramFacts, present: ProgramFacts, active: str, standb
                           f"{install}; then: systemctl daemon-reload", standby)
     for program, starter in present.missing.items():
         if program in used.present:
-            yield Finding(catalog.PROGRAM_MISSING, WARNING,
+            kind, level = catalog.PROGRAM_MISSING, WARNING
+            if program in present.of_jobs:
+                kind, level = catalog.JOB_PROGRAM_MISSING, NOTE
+            yield Finding(kind, level,
                           f"{program}, which {starter} starts, is missing or not executable on "
                           f"{standby}", why, install, standby)

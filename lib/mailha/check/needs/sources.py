@@ -8,7 +8,7 @@ import os
 import re
 import stat
 from contextlib import suppress
-from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Collection, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.check.site import has_site
 from mailha.cluster import disks
@@ -58,6 +58,7 @@ class ServiceSources(NamedTuple):
     moving: the directories that are mounted only on the active node.
     owners: the uid of each directory of the site; empty in a pair without a site.
     address_commands: the command of each resource that moves an address.
+    jobs: the units that only run jobs.
     """
 
     units: list[dict[str, str]]
@@ -66,6 +67,24 @@ class ServiceSources(NamedTuple):
     moving: list[str]
     owners: dict[str, int]
     address_commands: Mapping[str, str] = {}
+    jobs: Collection[str] = ()
+
+    def is_job(self, user: str) -> bool:
+        """Return True for the unit or the file of a job."""
+        return is_job_file(user, self.jobs)
+
+
+def job_units(site: Contents) -> set[str]:
+    """Return cron, the timers and the path units, with the services that only they start."""
+    jobs = {unit.name for unit in site.of_part(contents.JOBS)}
+    started = {f"{name.rpartition('.')[0]}.service" for name in jobs}
+    return jobs | (started - {unit.name for unit in site.units})
+
+
+def is_job_file(path: str, jobs: Collection[str]) -> bool:
+    """Return True for a file that defines a job. jobs: see job_units()."""
+    unit = path.removeprefix(UNIT_DIRECTORY).partition(".d/")[0]
+    return unit in jobs or path.startswith(("/etc/cron", "/etc/logrotate"))
 
 
 def read(machine: Machine, cib: Cib, resources: Sequence[Resource], product_units: Iterable[str],
@@ -85,7 +104,7 @@ def read(machine: Machine, cib: Cib, resources: Sequence[Resource], product_unit
     commands = {resource.identifier: resource.value("command") for resource in resources
                 if resource.agent == address_move.AGENT}
     return ServiceSources(units, names, files, [path.rstrip("/") for path in moving if path],
-                          _owners(machine, site) if site.mounts else {}, commands)
+                          _owners(machine, site) if site.mounts else {}, commands, job_units(site))
 
 
 def site_files(machine: Machine, site: Contents) -> list[ConfigurationFile]:

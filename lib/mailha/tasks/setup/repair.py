@@ -27,6 +27,7 @@ EXTENDS = (
     catalog.SITE_SYSTEM_DATA,
     catalog.PACKAGE_MISSING,
     catalog.PATH_MISSING,
+    catalog.MINOR_PATH_MISSING,
     catalog.SUDO_RULE,
     catalog.ADDRESS_OLD,  # change_questions completes the change first
     catalog.POSTFIX_MISSING,
@@ -66,6 +67,7 @@ def _settings(pair: Pair, node: Node) -> list[Step]:
 REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
     catalog.NOT_COMPARED: _pairing,
     catalog.ACCOUNT_MISSING: _accounts,
+    catalog.JOB_ACCOUNT_MISSING: _accounts,
     catalog.GROUPS_DIFFER: _accounts,
     catalog.SITE_UNGUARDED: _guards,
     catalog.UNGUARDED: _guards,
