@@ -138,12 +138,13 @@ def test_alerts_report_an_outage_and_its_end(lab, node, relay):
         == {"mailha on alice", "mailha on bob"}
     relay.messages.clear()
     fault, repair = down("opendkim")
-    sh(lab, node, fault)
+    sh(lab, node, f"{fault}\ninstall -o mail -m 600 /dev/null /var/log/by-timer.log")
     wait_for("the alert", lambda: run_timer(lab) or relay.messages)
     assert "451 4.7.1" in relay.subjects()[0]
     assert task(lab, other(lab, node), "status").returncode == 4
     sh(lab, node, repair)
     wait_for("the all-clear", lambda: run_timer(lab) or "all clear" in relay.subjects()[-1])
+    assert sh(lab, other(lab, node), "stat -c %U /var/log/by-timer.log") == "mail"
 
 
 def test_sync_keeps_a_file_that_it_overwrites_on_the_standby(lab, node):
@@ -191,9 +192,11 @@ def test_mail_returns_after_a_start_that_bars_all_nodes(lab, node, traffic):
 def test_switchover_from_the_standby_syncs_and_leaves_no_constraint(lab, node, traffic):
     before = sh(lab, node, CONSTRAINTS)
     sh(lab, node, f"echo {node} >/etc/dovecot/just-written")
+    sh(lab, node, "install -o mail -m 600 /etc/hostname /var/log/lda.log")
     switch_over(lab, traffic, other(lab, node))
     assert sh(lab, node, CONSTRAINTS) == before
     assert sh(lab, other(lab, node), "cat /etc/dovecot/just-written") == node
+    assert sh(lab, other(lab, node), "stat -c '%U %a %s' /var/log/lda.log") == "mail 600 0"
 
 
 def test_maintenance_survives_reboot_and_refuses_last_node(lab, node, traffic):

@@ -337,3 +337,12 @@ def test_sudo_rule_of_an_older_backup_is_only_named_for_visudo(saved):
     [planned], [warning] = sudo_rules.describe(rules), sudo_rules.install(Machine("/none"), rules)
     assert planned.endswith(f"with visudo: the rules for web (from {file})") and planned in warning
     assert ExtractedBackup(str(saved), [file]).sudo_rules == {}
+
+
+def test_sudo_rights_that_a_backup_records_are_restored_unless_ignored(saved):
+    file, described = "/etc/sudoers.d/web", description.read(Machine(str(saved)))
+    described.sudo = {"web": {"files": [file], "is_of_site": True, "rights": {"rules": ["/bin/a"]}}}
+    description.write(Machine(str(saved)), described)
+    rules = ExtractedBackup(str(saved)).sudo_rules
+    assert sudo_rules.describe(rules) == [f"web ALL=/bin/a (from {file})"]
+    assert ExtractedBackup(str(saved), [file]).sudo_rules == {}

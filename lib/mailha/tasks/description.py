@@ -125,8 +125,8 @@ def _add_software(machine: Machine, view: View, site: Contents, result: Descript
             for unit in inventory.staying
             if unit.active and unit.package in base
         }
-    for function in (skeleton.collect, skeleton.link_targets):
-        result.skeleton += node.call(function, timeout=timeout)
+    result.skeleton += node.call(skeleton.collect, timeout=timeout)
+    result.skeleton += node.call(skeleton.link_targets, timeout=timeout)
 
 
 def _add_sudo(machine: Machine, view: View, site: Contents, result: Description) -> None:

@@ -64,6 +64,11 @@ def no_problems(machine, cluster):
     return {}
 
 
+@replaces("mailha.steps.new_paths.send")
+def no_new_paths(machine, occasion):
+    pass
+
+
 @replaces("mailha.check.power.read")
 def no_power_readings(machine, *arguments):
     return []

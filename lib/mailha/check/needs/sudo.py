@@ -163,7 +163,7 @@ def named_accounts(machine: Machine, site: Contents) -> dict[str, SudoAccount]:
 def _read_files(machine: Machine) -> dict[str, str]:
     texts, patterns = {}, [FILE, f"{DIRECTORY}/*"]
     for pattern in patterns:  # the list grows
-        for path in map(os.path.normpath, matches(machine, pattern)):
+        for path in matches(machine, os.path.normpath(pattern)):
             if path in texts or (pattern.endswith("*") and re.search(r"(\.[^/]*|~)$", path)):
                 continue
             texts[path] = read_text(machine, path)
@@ -241,7 +241,7 @@ def find_problems(
             yield Finding(catalog.SUDO_RULE, NOTE, text, why, BY_SETUP, standby)
 
 
-def _granted(node: str, name: str, files: Sequence[str], level: str) -> Finding:
+def _granted(node: str, name: str, files: list[str], level: str) -> Finding:
     return Finding(
         catalog.SUDO_GRANTED,
         level,
