@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 from pathlib import Path
 
 import pytest
 
+from mailha.tasks import description
 from twonode import image, layer
 from twonode.bare import BareSandbox
 
@@ -53,8 +55,14 @@ class Server:
         device = self.sandbox.device(file)
         self.sh(f"mkfs.ext4 -q {device}; mkdir -p {directory}; mount {device} {directory}")
 
+    def date_back(self, days):
+        """Make the backup older."""
+        facts = json.loads(self.sandbox.path(f"/backup{description.FILE}").read_text())
+        facts["time"] -= days * 86400
+        self.write(f"/backup{description.FILE}", json.dumps(facts))
+
     def restore(self, where):
-        """Restore, with the functions `stop` and `start`. Return the warnings."""
+        """Restore, with the functions `stop` and `start`. Return the notes and warnings."""
         return self.sh(f"exchange-data {where} '. /root/functions; stop'; start")
 
 

@@ -4,7 +4,6 @@
 import os
 
 import pytest
-from exchanging import documented
 
 from mailserver.recipe import DATABASES
 from twonode import image, layer
@@ -166,17 +165,6 @@ def test_postgresql_on_another_port_is_saved_and_restored(sh):
         pg_createcluster --port 5440 $version own -- --no-sync; control start
         sql 'CREATE TABLE saved ()'; dump bm-postgresql; sql 'DROP TABLE saved'; control stop
         load bm-postgresql; control start; sql 'TABLE saved'; dump bm-postgresql""")
-
-
-def test_manual_raises_the_uids_in_the_table_of_bluemind(sh):
-    table = "CREATE TABLE t_mailbox_replica AS SELECT 7::int8 last_uid, 9::int8 highest_mod_seq"
-    output = sh(f"""pg_createcluster --port 5432 $(ls /etc/postgresql) own -- --no-sync
-        pg_ctlcluster --skip-systemctl-redirect $(ls /etc/postgresql) own start >/dev/null 2>&1
-        sql() {{ runuser -u postgres -- psql -d "$1" -Atc "$2"; }}
-        sql postgres 'CREATE DATABASE "bj-data"'; sql bj-data '{table}'
-        {documented("t_mailbox_replica")}
-        sql bj-data 'TABLE t_mailbox_replica'""")
-    assert output.endswith("1000007|1000009")
 
 
 def test_redis_with_another_configuration_is_saved_and_restored(sh):

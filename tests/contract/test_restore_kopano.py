@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from exchanging import documented, server
 
-from mailha.products.counters import MIN_GAP
+from mailha.products.counters import MIN_GAP, MIN_UID_GAP
 
 pytestmark = pytest.mark.each_debian
 
@@ -64,7 +64,7 @@ def test_pair_gives_out_no_number_twice_and_can_be_backed_up_again(kopano):
     databases = kopano.sh("sql 'SHOW DATABASES'")
     kopano.sh(f'save; sql "{IN_USE}"')
     *known, _ = next_numbers(kopano)
-    assert kopano.restore("pair") == ""
+    assert "warning" not in kopano.restore("pair")
     *now, name = next_numbers(kopano)
     assert all(old < new < old + 2 * MIN_GAP for old, new in zip(known, now)) and name == 1
     assert kopano.sh("sql 'SHOW DATABASES'") == databases
@@ -82,8 +82,9 @@ def test_fresh_machine_gives_out_no_number_of_a_saved_file(kopano, options, file
     during = f"install -D /dev/null $files/{file}; touch $files/2024010112"
     during += "; . /root/functions; stop" if options else ""
     kopano.sh(f'export DURING="{during}" {options}; save')
-    assert kopano.restore("fresh") == ""
+    assert "warning" not in kopano.restore("fresh")
     file_number, *others, _ = next_numbers(kopano)
+    assert MIN_UID_GAP < others.pop(2) < 2 * MIN_UID_GAP  # some programs walk through this gap
     assert 9000000 < file_number < 9000000 + 2 * MIN_GAP and min(others) > MIN_GAP
     kopano.sh("save")
 
@@ -91,9 +92,9 @@ def test_fresh_machine_gives_out_no_number_of_a_saved_file(kopano, options, file
 def test_disk_without_lost_and_found_can_be_backed_up_and_restored_again(kopano):
     kopano.sh("stop; sed -i /ignore/d /etc/mysql/conf.d/site.cnf; rmdir /var/lib/mysql/lost+found")
     kopano.sh("start; save")
-    assert kopano.restore("pair") == ""
+    assert "warning" not in kopano.restore("pair")
     kopano.sh("mariadb-upgrade --force; save")
-    assert kopano.restore("pair") == ""
+    assert "warning" not in kopano.restore("pair")
     assert kopano.sh("sql 'SELECT * FROM singleinstances'; save") == "7"
 
 
@@ -108,5 +109,6 @@ def test_manual_repairs_a_restore_of_1_2(kopano):
     kopano.sh(documented("lost+found", "upgrading.md"))
     assert kopano.sh("ls $files/7/0").split() == ["207.gz", "407.gz", "607", "607.gz", "7"]
     *now, name = next_numbers(kopano)
+    assert MIN_UID_GAP < now.pop(3) - known.pop(3) < MIN_GAP
     assert all(new > old + MIN_GAP for old, new in zip(known, now)) and name == 2
     kopano.sh("save")

@@ -8,8 +8,9 @@ import json
 import pytest
 from exchanging import SUITE, documented, server
 
-from mailha.products.counters import MIN_GAP
+from mailha.products.counters import MIN_UID_GAP
 from mailserver.recipe import DOVECOT, MAIL
+from twonode.layer import Recipe
 
 pytestmark = pytest.mark.each_debian
 
@@ -109,6 +110,39 @@ SERVICES {
 """
 
 
+PROGRAMS = Recipe("imap-programs", ("isync", "php-cli", "php-horde-imap-client"))
+
+# The first synchronisation of Nextcloud Mail asks for such a range.
+HORDE = """<?php
+spl_autoload_register(fn($name) => @include str_replace(["_", "\\\\"], "/", "$name.php"));
+$imap = new Horde_Imap_Client_Socket(["username" => "anna", "password" => "secret",
+    "hostspec" => "127.0.0.1"]);
+$items = new Horde_Imap_Client_Fetch_Query();
+$items->uid();
+echo count($imap->fetch("INBOX", $items, ["ids" => new Horde_Imap_Client_Ids($argv[1])]));
+"""
+
+MBSYNC = """IMAPStore far\nHost 127.0.0.1\nUser anna\nPass secret\nSSLType None\nAuthMechs LOGIN
+
+MaildirStore near\nInbox /root/near
+
+Channel all\nFar :far:\nNear :near:\nCreate Near\nExpunge Both\nSyncState *
+"""
+
+# Prints the number of matches, and the CPU seconds that Cyrus has needed for the search.
+SEARCH = """
+import imaplib, os, subprocess
+def used():
+    rows = subprocess.getoutput("pgrep -x imapd | xargs -I PID cat /proc/PID/stat").splitlines()
+    return sum(sum(map(int, row.split()[13:15])) for row in rows) / os.sysconf("SC_CLK_TCK")
+imap = imaplib.IMAP4("127.0.0.1")
+imap.login("anna", "secret")
+imap.select()
+before = used()
+print(len(imap.search(None, "SUBJECT", "later")[1][0].split()), used() - before)
+"""
+
+
 def start_dovecot(machine, driver, index=""):
     if SUITE in ("bullseye", "bookworm"):
         settings = DOVECOT_2_3.format(driver=driver, index=index and f":INDEX={index}")
@@ -159,7 +193,7 @@ def test_new_message_gets_no_known_uid(store):
     store.sh("save")
     known = add(store, "lost", "also-lost")
     for where, subject in (("pair", "first"), ("pair", "second"), ("fresh", "third")):
-        assert store.restore(where) == ""
+        assert "warning" not in store.restore(where)
         assert add(store)["HIGHESTMODSEQ"] > known["HIGHESTMODSEQ"]
         now, last = add(store, subject), max(known["uids"].values())
         assert now["UIDVALIDITY"] == known["UIDVALIDITY"] and now["uidls"][0] == known["uidls"][0]
@@ -168,9 +202,69 @@ def test_new_message_gets_no_known_uid(store):
             assert now["uids"] == {"saved": 1, subject: last + 1}
             assert add(store, "new", folder="Unchanged")["uids"]["new"] == last - 1
         else:
-            assert now["uids"].pop(subject) > MIN_GAP and now["uids"] == {"saved": 1}
+            assert now["uids"].pop(subject) > MIN_UID_GAP and now["uids"] == {"saved": 1}
         known = now
     assert store.sh("complaints; save") == ""
+
+
+@pytest.mark.parametrize("store", ["maildir", "sdbox"], indirect=True)
+def test_folder_that_is_made_again_gets_a_new_uidvalidity(store):
+    add(store, "saved", folder="dovecot-uidvalidity")
+    store.sh("save; doveadm mailbox create -u anna $(seq 60)")  # faster than the clock
+    known = add(store, "lost", folder="Junk")
+    for where in ("pair", "fresh"):
+        assert "warning" not in store.restore(where)
+        now = add(store, "new", folder="Junk")
+        assert now["UIDVALIDITY"] > known["UIDVALIDITY"] and now["uids"] == {"new": 1}
+        known = now
+    assert add(store, folder="dovecot-uidvalidity")["uids"] == {"saved": 1}
+    assert store.sh("complaints") == ""
+
+
+@pytest.fixture
+def with_programs(checkout_layer):
+    if SUITE != "bookworm":
+        pytest.skip("the settings are for the programs of Debian 12")
+    with server(checkout_layer, DOVECOT_FUNCTIONS, DOVECOT, PROGRAMS) as machine:
+        start_dovecot(machine, "maildir")
+        yield machine
+
+
+def test_gap_does_not_exhaust_the_memory_of_webmail(with_programs):
+    machine = with_programs
+    add(machine, "saved")
+    machine.sh("save")
+    machine.date_back(365)
+    machine.restore("fresh")
+    machine.write("/root/fetch.php", HORDE)
+    last = add(machine, "new")["uids"]["new"]
+    assert machine.sh(f"php -d memory_limit=128M /root/fetch.php 1:{last}") == "2"
+
+
+def test_plan_says_how_mbsync_gets_the_returned_messages(with_programs):
+    machine = with_programs
+    fetch = "mbsync -qc /root/mbsync all; grep -rh ^Subject /root/near | cut -c 10- | sort | xargs"
+    machine.write("/root/mbsync", MBSYNC)
+    add(machine, "deleted", "kept")
+    machine.sh(f"{fetch}; save; doveadm expunge -u anna mailbox INBOX uid 1")
+    add(machine, "newer")
+    assert machine.sh(fetch) == machine.sh(fetch) == "kept newer"
+    assert "mbsync" in machine.restore("pair")
+    assert machine.sh(fetch) == "kept"
+    assert machine.sh(f"mv /root/near /root/old; {fetch}") == "deleted kept"
+
+
+def test_gap_does_not_slow_each_search_of_cyrus(cyrus):
+    cyrus.sh("stop; sed -i '/^conversations/c search_engine: squat' /etc/imapd.conf; start")
+    add(cyrus, "saved")
+    cyrus.sh("save")
+    cyrus.date_back(7)
+    cyrus.restore("fresh")
+    add(cyrus, "later")
+    cyrus.write("/root/search", SEARCH)
+    cyrus.sh("runuser -u cyrus /usr/lib/cyrus/bin/squatter; find /mail -name '*.squat' | grep .")
+    matches, seconds = cyrus.sh("python3 /root/search").split()
+    assert matches == "1" and float(seconds) < 1
 
 
 def test_deleted_mailbox_continues_after_a_gap(dovecot):
@@ -178,9 +272,9 @@ def test_deleted_mailbox_continues_after_a_gap(dovecot):
     add(dovecot, "saved")
     dovecot.sh("save; rm -r /mail/anna")
     add(dovecot, "in-another-inbox")
-    assert dovecot.restore("pair") == ""
+    assert "warning" not in dovecot.restore("pair")
     dovecot.sh("find /mail/anna -name 'dovecot.index*' -delete")  # as administrators do
-    assert add(dovecot, "new")["uids"]["new"] > MIN_GAP
+    assert add(dovecot, "new")["uids"]["new"] > MIN_UID_GAP
     assert dovecot.sh("complaints; save") == ""
 
 
@@ -191,7 +285,7 @@ def test_busy_folder_with_a_rotated_log_continues(dovecot):
     add(dovecot, *map(str, range(60)))
     dovecot.sh("ls /mail/anna/mail/mailboxes/INBOX/dbox-Mails/dovecot.index.log.2; save")
     known = add(dovecot, *map(str, range(60, 120)))
-    assert dovecot.restore("pair") == ""
+    assert "warning" not in dovecot.restore("pair")
     assert add(dovecot)["HIGHESTMODSEQ"] > known["HIGHESTMODSEQ"]
     assert add(dovecot, "new")["uids"]["new"] == 121
     assert dovecot.sh("complaints; save") == ""

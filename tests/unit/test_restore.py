@@ -8,6 +8,7 @@ import itertools
 import json
 import os
 import shutil
+import struct
 import time
 from pathlib import Path
 
@@ -180,6 +181,7 @@ class Exchange(Restore):
     def __init__(self, saved, disk, moves=-1):
         super().__init__(Machine())
         self.saved, self.mail = ExtractedBackup(str(saved)), disk / "mail"
+        self.lines = []
         self.aside = disk / ".before-restore-today/mail"
         fill(self.mail, {**PRESENT, **KEPT})
         place = DataPlace("/mail", "/mail", str(disk), str(self.mail), ["/mail/state/queue/active"])
@@ -196,10 +198,11 @@ class Exchange(Restore):
     def save(self):
         """The record stays in memory."""
 
-    def finishes(self):
-        steps = [places.copy_step(self, self.saved), *places.exchange_steps(self, self.saved)]
+    def finishes(self, stop=lambda: None):
+        steps = [places.copy_step(self, self.saved), *counters.steps_before_stop(self, self.saved)]
+        steps += [self.step("", "stop", stop), *places.exchange_steps(self, self.saved)]
         try:
-            runner.run(steps, lambda line: None)
+            runner.run(steps, self.lines.append)
         except KeyboardInterrupt:
             return False
         return True
@@ -265,7 +268,13 @@ def restore_uidlists(saved, tmp_path, in_backup, present=()):
     return {name: (exchange.mail / name / "dovecot-uidlist").read_text() for name in in_backup}
 
 
-def test_present_data_that_are_behind_do_not_tell_the_last_uid(saved, tmp_path):
+@pytest.fixture
+def settled(monkeypatch):
+    """Treat the files as old enough to show their next change."""
+    monkeypatch.setattr(counters, "_TIMESTAMP_STEP", -1)
+
+
+def test_present_data_that_are_behind_do_not_tell_the_last_uid(saved, tmp_path, settled):
     describe(saved, time=time.time() + 3600)
     present = {
         "same": UIDLIST,
@@ -276,11 +285,102 @@ def test_present_data_that_are_behind_do_not_tell_the_last_uid(saved, tmp_path):
     }
     restored = restore_uidlists(saved, tmp_path, dict.fromkeys(present, UIDLIST), present)
     assert restored.pop("same") == UIDLIST and restored.pop("ahead") == UIDLIST.replace("N2", "N9")
-    assert set(restored.values()) == {UIDLIST.replace("N2", "N1000002")}
+    assert set(restored.values()) == {UIDLIST.replace("N2", "N10004")}
 
 
-def test_gap_after_a_very_old_backup_leaves_uids_for_new_mail(saved, tmp_path):
-    assert f" N{2**30 + 1} " in restore_uidlists(saved, tmp_path, {"anna": UIDLIST})["anna"]
+@pytest.mark.parametrize(
+    "days, used, least, most",
+    [
+        (1, 2, 24_000, 25_000),
+        (365, 2, 290_000, 291_000),
+        (1, 90_000, 114_000, 115_000),
+        (7, 50_000_000, 248_000, 249_000),
+        (1, 2**31 - 100, 50, 50),
+    ],
+)
+def test_gap_is_larger_for_a_busy_folder_but_never_huge(saved, tmp_path, days, used, least, most):
+    describe(saved, time=time.time() - days * 86400)
+    restored = restore_uidlists(saved, tmp_path, {"anna": f"3 V7 N{used}\n"})["anna"]
+    assert least <= int(restored.partition("N")[2]) - used <= most
+
+
+def with_folders(saved, tmp_path, *names):
+    describe(saved, time=time.time() + 3600)
+    exchange = Exchange(saved, tmp_path / "disk")
+    for top in (saved / "mail", exchange.mail):
+        fill(top, {f"{name}/dovecot-uidlist": UIDLIST for name in names})
+    return exchange
+
+
+def next_uids(exchange):
+    files = exchange.mail.glob("*/dovecot-uidlist")
+    return {file.parent.name: int(file.read_text().split()[2][1:]) for file in files}
+
+
+def deliver(exchange, name, uid):
+    fill(exchange.mail, {f"{name}/dovecot-uidlist": f"{UIDLIST}{uid} :later\n"})
+
+
+def test_mail_does_not_stay_stopped_for_unchanged_folders(saved, tmp_path, monkeypatch, settled):
+    exchange, read = with_folders(saved, tmp_path, "same", "early", "late", "lost"), []
+    deliver(exchange, "early", 5)
+    shutil.rmtree(exchange.mail / "lost")
+
+    def stop(real=counters._read):
+        deliver(exchange, "late", 8)
+        monkeypatch.setattr(counters, "_read", lambda *path: read.append(path[1]) or real(*path))
+        monkeypatch.delattr(counters, "_find")
+
+    assert exchange.finishes(stop) and read == ["/late"]
+    assert next_uids(exchange) == {"same": 2, "early": 6, "late": 9, "lost": 10004}
+
+
+@pytest.mark.parametrize("trouble", ["interruption", "coarse timestamps", "timeout"])
+def test_uid_of_the_last_delivery_is_not_used_again(saved, tmp_path, monkeypatch, trouble):
+    exchange, state = with_folders(saved, tmp_path, "anna"), (time.time_ns() * 2, 1, 1)
+    if trouble == "coarse timestamps":
+        monkeypatch.setattr(counters, "_state", lambda top, file: state)
+    elif trouble == "timeout":
+        monkeypatch.setattr(counters, "REREAD_TIMEOUT", -1)
+
+    def stop():
+        deliver(exchange, "anna", 8)
+        if trouble == "interruption":
+            exchange.counter_files.clear()
+
+    assert exchange.finishes(stop)
+    assert next_uids(exchange) == {"anna": 10004 if trouble == "timeout" else 9}
+
+
+def log_with(kind, size, count):
+    """Return a dovecot.index.log whose records are full of zeros."""
+    length = bytes(0x80 | size >> shift & 0x7F for shift in (23, 16, 9, 2))
+    record = length + struct.pack("=I", kind) + bytes(size - 8)
+    return struct.pack("=BBHII12xQ", 1, 3, 32, 1, 1, 1) + record * count
+
+
+@pytest.mark.parametrize(
+    "kind, size, count", [(0x20, 2 << 20, 1), (0x20, 1024, 40_000), (0x4, 8, 7_000_000)]
+)
+@pytest.mark.extended
+def test_log_of_a_user_does_not_stall_the_restore(saved, tmp_path, kind, size, count):
+    (saved / "mail/anna/dovecot.index.log").write_bytes(log_with(kind, size, count))
+    exchange, start = Exchange(saved, tmp_path / "disk"), time.process_time()
+    planned = "".join(counters.plan(exchange, exchange.saved))
+    assert time.process_time() - start < 5 and ("/mail/anna is damaged" in planned) == (count > 1)
+
+
+def test_files_of_a_user_do_not_fill_the_disk(saved, tmp_path):
+    mail, name = saved / "mail", "dovecot-uidlist"
+    fill(mail, {f"anna/{name}": UIDLIST, f"bert/{name}": UIDLIST + "1 :first\n" * 200_000})
+    fill(mail, {"deep/" * 110 + name: UIDLIST})
+    os.truncate(mail / "anna" / name, 8 << 20)
+    for number in range(10, 30):
+        (mail / f"bert/{number}").mkdir()
+        os.link(mail / "bert" / name, mail / f"bert/{number}" / name)
+    exchange = Exchange(saved, tmp_path / "disk")
+    assert exchange.finishes() and next_uids(exchange) == {"anna": 2, "bert": 2}
+    assert all(word in "".join(exchange.lines) for word in ("/anna", "/bert", "(too deep)"))
 
 
 @pytest.mark.parametrize("name", ["dovecot-uidlist", "dovecot.index.log", "cyrus.index"])
@@ -291,7 +391,7 @@ def test_odd_file_of_a_user_is_named_and_does_not_stop_the_restore(saved, tmp_pa
     (saved / "mail/anna" / name).symlink_to(foreign)
     os.mkfifo(saved / "mail/bert" / name)
     exchange = Exchange(saved, tmp_path / "disk")
-    [warning] = counters.plan(exchange, exchange.saved)
+    _, warning = counters.plan(exchange, exchange.saved)
     assert r"/mail/\x1b, /mail/anna, /mail/bert and /mail/empty is damaged" in warning
     assert exchange.finishes() and foreign.read_text() == UIDLIST
 
@@ -300,7 +400,7 @@ def test_odd_file_of_a_user_is_named_and_does_not_stop_the_restore(saved, tmp_pa
     "agent, problem",
     [
         ("dovecot", "finds no folder of Dovecot or Cyrus"),
-        ("bluemind", "cannot raise the counters in BlueMind's database"),
+        ("bluemind", "BlueMind's database is not in the backup"),
         ("kopano", "Kopano's database is not in the backup"),
     ],
 )
@@ -308,7 +408,7 @@ def test_plan_warns_of_counters_that_stay_behind(saved, tmp_path, agent, problem
     fill(saved, {description.CIB[1:]: CIB.replace("dovecot", agent)})
     describe(saved, dumps={})
     exchange = Exchange(saved, tmp_path / "disk")
-    [warning] = counters.plan(exchange, exchange.saved)
+    _, warning = counters.plan(exchange, exchange.saved)
     assert problem in warning and "'Message numbers' in" in warning
 
 
@@ -322,10 +422,11 @@ def test_directory_that_cannot_be_listed_is_named(saved, tmp_path, monkeypatch, 
     fill(saved / "mail", {"anna/dovecot-uidlist": UIDLIST, "bert/dovecot-uidlist": UIDLIST})
     exchange = Exchange(saved, tmp_path / "disk")
     fill(exchange.mail, {"anna/dovecot-uidlist": UIDLIST, "bert/dovecot-uidlist": UIDLIST})
+    exchange.aside.mkdir(parents=True)
     monkeypatch.setattr(os, "scandir", scandir)
     planned = "".join(counters.plan(exchange, exchange.saved))
     for warning in planned, counters._raise_folders(exchange, exchange.saved):
-        assert ("/mail/anna (Input/output error)" in warning) if warns else not warning
+        assert ("/mail/anna (Input/output error)" in warning) if warns else "warning" not in warning
     assert (exchange.mail / "bert/dovecot-uidlist").read_text() != UIDLIST
 
 

@@ -2,22 +2,30 @@
 """The counters of a mail store, which a restore must not turn back.
 
 A client remembers the UIDs that it has seen. If a new message gets one of them, a POP3 client never
-fetches it, and an IMAP client shows the old message from its cache. The protocols allow gaps, so a
-counter may be raised by any amount, and the clients keep their caches.
+fetches it, and an IMAP client shows the old message from its cache. The protocols allow gaps, so the
+clients keep their caches if a counter is raised. But Horde's IMAP library needs memory for each UID
+in a gap, and Cyrus's squat search needs time, so a gap between UIDs must be small.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 import os
+import re
 import stat
 from typing import BinaryIO, Callable, Iterator, NamedTuple
+
+MANUAL = "'Message numbers' in /usr/share/doc/mailha/docs/restore.md"
 
 MIN_GAP, GAP_PER_SECOND = 1_000_000, 10
 """The gap after a counter whose last value is unknown grows with the age of the backup.
 
 So a later restore of the same backup continues above an earlier one.
 """
+
+MIN_UID_GAP, BUSY_GAP = 10_000, 200_000
+"""A folder skips uid_gap(), and as many UIDs as it has used, up to BUSY_GAP."""
 
 
 class FolderCounters(NamedTuple):
@@ -44,9 +52,19 @@ class CounterFile(NamedTuple):
     write: Callable[[str, FolderCounters], None]
 
 
+def parse(output: str) -> dict[str, int]:
+    """Return the counters that a database has printed, by name."""
+    return {name: int(value) for name, value in re.findall(r"(?m)^(\w+)\t(\d+)$", output)}
+
+
 def gap(age: float) -> int:
-    """Return the gap for a backup of this age, in seconds."""
+    """Return the gap in any counter but a UID, for a backup of this age, in seconds."""
     return MIN_GAP + GAP_PER_SECOND * max(0, int(age))
+
+
+def uid_gap(age: float) -> int:
+    """Return the least gap between UIDs. It grows ever more slowly, so an old backup is usable."""
+    return MIN_UID_GAP + int(50 * math.sqrt(max(0, age)))
 
 
 def skip(counter: int, distance: int) -> int:
@@ -56,20 +74,21 @@ def skip(counter: int, distance: int) -> int:
 
 
 def continued(
-    restored: FolderCounters, present: FolderCounters | None, distance: int
+    restored: FolderCounters, present: FolderCounters | None, age: float
 ) -> FolderCounters:
     """Return the counters with which a restored folder continues.
 
     present: the counters before the restore, if they are known.
-    distance: the gap, in case they do not tell the last UID.
+    age: that of the backup, for a gap in case they do not tell the last UID.
     """
     if present == restored or not restored.validity:
         return restored
     if present and present.validity == restored.validity and present.next_uid >= restored.next_uid:
         # A client that sees the modseq of its last visit would not look for changes.
         return present._replace(modseq=max(present.modseq, restored.modseq) + 1)
+    distance = uid_gap(age) + min(restored.next_uid, BUSY_GAP)
     return FolderCounters(
-        restored.validity, skip(restored.next_uid, distance), restored.modseq + distance
+        restored.validity, skip(restored.next_uid, distance), restored.modseq + gap(age)
     )
 
 

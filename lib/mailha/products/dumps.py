@@ -101,6 +101,28 @@ QUERY_RUNNING_MARIADB = """\
 """
 """The same for a database that is running. It is called as Dump.script is."""
 
+_POSTGRESQL_PROGRAMS = """\
+version=$(cat PG_VERSION)
+PATH=/usr/lib/postgresql/$version/bin:/usr/pgsql-$version/bin:$PATH
+"""
+
+_POSTGRESQL_CLIENT = """\
+# Debian's instance 15-main is the cluster 15/main, and needs the programs of that release.
+[ -z "$instance" ] || export PGCLUSTER="${instance%%-*}/${instance#*-}"
+export PGHOST="$host" PGPORT="${ports%% *}"
+[ -z "$socket" ] || PGHOST=${socket%/*} PGPORT=${socket##*.}
+"""
+
+CHANGE_STOPPED_POSTGRESQL = _POSTGRESQL_PROGRAMS + (
+    'postgres --single -j -D "$PWD" -c config_file=/dev/null -c exit_on_error=on '
+    '-c log_checkpoints=off -c log_min_error_statement=panic -c log_error_verbosity=terse '
+    '-c log_line_prefix= -c lc_messages=C "$database"'
+)
+QUERY_RUNNING_POSTGRESQL = _POSTGRESQL_CLIENT + (
+    "runuser -u postgres -- psql --no-password -XAt -F '\t' -d \"$database\""
+)
+"""As for MariaDB, but in the database $database. Only the second prints rows."""
+
 _SLAPD = """\
 # slapd prefers -f to -F. Given both, its tools would write to that directory.
 configuration=$(printf '%s\\n' "$options" | sed -nE 's/.*(-f [^ ]+).*/\\1/p;t;s/.*(-F )/\\1/p')
@@ -179,11 +201,8 @@ fi
         "",
         "sql",
         _RUNNING
+        + _POSTGRESQL_CLIENT
         + """\
-# Debian's instance 15-main is the cluster 15/main, and needs the programs of that release.
-[ -z "$instance" ] || export PGCLUSTER="${instance%%-*}/${instance#*-}"
-export PGHOST="$host" PGPORT="${ports%% *}"
-[ -z "$socket" ] || PGHOST=${socket%/*} PGPORT=${socket##*.}
 runuser -u postgres -- pg_dumpall --no-password --clean --if-exists >"$file"
 """,
         locate="""\
@@ -198,9 +217,8 @@ fi
 """,
         load=_SAME_ORIGIN
         + _EMPTY
+        + _POSTGRESQL_PROGRAMS
         + """\
-version=$(cat PG_VERSION)
-PATH=/usr/lib/postgresql/$version/bin:/usr/pgsql-$version/bin:$PATH
 empty . ! -name PG_VERSION
 export PGDATA="$new" PGHOST="$new"
 initdb --no-sync --auth=trust --encoding=UTF8 --locale=C.UTF-8 </dev/null

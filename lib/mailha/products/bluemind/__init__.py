@@ -9,6 +9,7 @@ validation     checks that this node can run BlueMind
 monitor        checks of the state, the banners and the index; the record of the running version
 state          the queries for bm-core's state and the index health; heap dumps
 configuration  the installed version, and the addresses in bm.ini
+counters       the counters of BlueMind 5, which a restore raises
 product        the BlueMind-specific parts of the mailha commands
 config_sync    the files that config-sync copies
 

@@ -10,16 +10,22 @@ mail-transaction-log.h). A Maildir also has a list of UIDs, which survives the l
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import struct
 import tempfile
-from typing import Iterator
+import time
 
 from mailha.products.counters import CounterFile, FolderCounters, opened
 
 MAX_SIZE = 512 << 20
 """A larger file is treated as damaged. The list of a million messages has about 100 MiB."""
+
+MAX_LOG_SIZE, MAX_LOG_ITEMS = 64 << 20, 500_000
+"""The same for a log, and for its records and fields. Dovecot begins a new log after 1 MiB."""
+
+_MAX_LINE = 4096
 
 _LOG_HEADER = struct.Struct("=BBHII12xQ")
 """Major and minor version, header size, index id, number of this log, modseq at its start."""
@@ -36,18 +42,24 @@ _APPEND, _HEADER_UPDATE, _MODSEQ_UPDATE = 0x2, 0x20, 0x8000
 _TYPE_MASK, _EXTERNAL = 0x0FFFFFFF, 0x10000000
 """The types of a log's records. An external record reports a change that is already complete."""
 
-_RECORD_HEADER_SIZE = 8
+_RECORD_HEADER = struct.Struct("=4BI")
 
 
-def _content(path: str) -> bytes:
+def _content(path: str, limit: int) -> bytes:
     with opened(path) as file:
-        if os.fstat(file.fileno()).st_size > MAX_SIZE:
+        size = os.fstat(file.fileno()).st_size
+        if size > limit:
             raise ValueError("too large")
-        return file.read()
+        return file.read(size)
 
 
 def _read_uidlist(path: str) -> FolderCounters:
-    first, _, entries = _content(path).partition(b"\n")
+    with opened(path) as file:
+        first, size = file.readline(_MAX_LINE), os.fstat(file.fileno()).st_size
+        file.seek(max(len(first), size - _MAX_LINE))
+        entries = file.read(_MAX_LINE)
+        if size > MAX_SIZE or os.lseek(file.fileno(), 0, os.SEEK_HOLE) < size:
+            raise ValueError("a copy could fill the disk")
     validity, next_uid = re.search(rb" V(\d+)", first), re.search(rb" N(\d+)", first)
     if not first.startswith(b"3 ") or not validity or not next_uid:
         raise ValueError("unknown format")
@@ -59,8 +71,10 @@ def _read_uidlist(path: str) -> FolderCounters:
 
 def _write_uidlist(path: str, counters: FolderCounters) -> None:
     """Replace the file as Dovecot does, so that an interruption leaves the old or the new one."""
-    content = re.sub(rb" N\d+", b" N%d" % counters.next_uid, _content(path), count=1)
     status = os.lstat(path)
+    # Each hard link becomes a copy. The more links, the less room all copies together may take.
+    content = _content(path, MAX_SIZE // status.st_nlink**2)
+    content = re.sub(rb" N\d+", b" N%d" % counters.next_uid, content, count=1)
     descriptor, temporary = tempfile.mkstemp(prefix="temp.", dir=os.path.dirname(path))
     with open(descriptor, "wb") as file:
         file.write(content)
@@ -71,33 +85,36 @@ def _write_uidlist(path: str, counters: FolderCounters) -> None:
     os.rename(temporary, path)
 
 
-def _records(log: bytes, offset: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the type and the content of each record of a log."""
-    while offset < len(log):
-        size = 0
-        for byte in log[offset : offset + 4]:  # seven bits each, in units of four bytes
-            size = size << 7 | (byte & 0x7F) << 2
-        if size < _RECORD_HEADER_SIZE or offset + size > len(log):
-            raise ValueError("incomplete record")
-        [kind] = struct.unpack_from("=I", log, offset + 4)
-        yield kind & _TYPE_MASK, log[offset + _RECORD_HEADER_SIZE : offset + size]
-        offset += size
+def _read_last_validity(path: str) -> FolderCounters:
+    """Return the last UIDVALIDITY of a user as if it were a UID: it continues in the same way."""
+    return FolderCounters(1, int(_content(path, 8), 16))
+
+
+def _write_last_validity(path: str, counters: FolderCounters) -> None:
+    """Write the number. Dovecot trusts it if an empty file has it too (mailbox-uidvalidity.c)."""
+    # If the counter was lost after the backup, Dovecot has begun again with the time.
+    number = f"{max(counters.next_uid, int(time.time())):08x}"
+    with opened(path, os.O_RDWR) as file:
+        status = os.fstat(file.fileno())
+        with contextlib.suppress(FileExistsError), open(f"{path}.{number}", "xb") as empty:
+            os.fchown(empty.fileno(), status.st_uid, status.st_gid)
+        file.write(number.encode())
 
 
 def _record(kind: int, content: bytes) -> bytes:
     """Return a record of less than 512 bytes."""
-    words = (_RECORD_HEADER_SIZE + len(content)) // 4
+    words = (_RECORD_HEADER.size + len(content)) // 4
     return bytes([0x80, 0x80, 0x80, 0x80 | words]) + struct.pack("=I", kind | _EXTERNAL) + content
 
 
 def _header_fields(content: bytes) -> dict[int, int]:
     """Return the 32-bit fields of the index's header that a record sets, by their offset."""
-    fields = {}
-    while content:
-        offset, size = struct.unpack_from("=HH", content)
+    fields, position = {}, 0
+    while position < len(content):
+        offset, size = struct.unpack_from("=HH", content, position)
         for start in range(0, size - 3, 4):
-            [fields[offset + start]] = struct.unpack_from("=I", content, 4 + start)
-        content = content[4 + (size + 3) // 4 * 4 :]
+            [fields[offset + start]] = struct.unpack_from("=I", content, position + 4 + start)
+        position += 4 + (size + 3) // 4 * 4
     return fields
 
 
@@ -114,28 +131,42 @@ def _read_index(path: str, log_id: int, log_end: tuple[int, int]) -> tuple[int, 
     return validity, next_uid
 
 
+def _replay(log: bytes, offset: int, initial: FolderCounters) -> FolderCounters:
+    """Return the counters after the records of a log. Raises ValueError and struct.error."""
+    validity, next_uid, modseq = initial
+    items = 0
+    while offset < len(log):
+        first, second, third, fourth, kind = _RECORD_HEADER.unpack_from(log, offset)
+        # Each byte has seven bits of the size, in units of four bytes.
+        size = (first & 127) << 23 | (second & 127) << 16 | (third & 127) << 9 | (fourth & 127) << 2
+        start, offset, kind = offset + _RECORD_HEADER.size, offset + size, kind & _TYPE_MASK
+        items += size // 8 if kind in (_HEADER_UPDATE, _MODSEQ_UPDATE) else 1
+        if not start <= offset <= len(log) or items > MAX_LOG_ITEMS:
+            raise ValueError("an incomplete record, or too many")
+        modseq += 1  # Dovecot counts only some kinds of records
+        if kind == _APPEND:
+            [last_uid] = struct.unpack("=I4x", log[start:offset][-8:])
+            next_uid = max(next_uid, last_uid + 1)
+        elif kind == _HEADER_UPDATE:
+            fields = _header_fields(log[start:offset])
+            validity = fields.get(_VALIDITY_OFFSET, validity)
+            next_uid = max(next_uid, fields.get(_NEXT_UID_OFFSET, 0))
+        elif kind == _MODSEQ_UPDATE:
+            for _, value in struct.iter_unpack("=IQ", log[start:offset]):
+                modseq = max(modseq, value)
+    return FolderCounters(validity, next_uid, modseq)
+
+
 def _read_log(path: str) -> FolderCounters:
-    log = _content(path)
+    log = _content(path, MAX_LOG_SIZE)
     try:
         major, minor, start, log_id, number, modseq = _LOG_HEADER.unpack_from(log)
         if not (1, 1) <= (major, minor) <= _NEWEST_LOG or start < _LOG_HEADER.size:
             raise ValueError("unknown format")
         validity, next_uid = _read_index(path.removesuffix(".log"), log_id, (number, len(log)))
-        for kind, content in _records(log, start):
-            modseq += 1  # Dovecot counts only some kinds of records
-            if kind == _APPEND:
-                [last_uid] = struct.unpack("=I4x", content[-8:])
-                next_uid = max(next_uid, last_uid + 1)
-            elif kind == _HEADER_UPDATE:
-                fields = _header_fields(content)
-                validity = fields.get(_VALIDITY_OFFSET, validity)
-                next_uid = max(next_uid, fields.get(_NEXT_UID_OFFSET, 0))
-            elif kind == _MODSEQ_UPDATE:
-                for _, value in struct.iter_unpack("=IQ", content):
-                    modseq = max(modseq, value)
+        return _replay(log, start, FolderCounters(validity, next_uid, modseq))
     except struct.error:
         raise ValueError("incomplete record") from None
-    return FolderCounters(validity, next_uid, modseq)
 
 
 def _write_log(path: str, counters: FolderCounters) -> None:
@@ -145,7 +176,11 @@ def _write_log(path: str, counters: FolderCounters) -> None:
         file.write(_record(_HEADER_UPDATE, next_uid) + _record(_MODSEQ_UPDATE, modseq))
 
 
+LAST_VALIDITY = CounterFile("dovecot-uidvalidity", _read_last_validity, _write_last_validity)
+"""Each new folder of a user gets the next number from this file."""
+
 FILES = (
+    LAST_VALIDITY,
     CounterFile("dovecot-uidlist", _read_uidlist, _write_uidlist),
     CounterFile("dovecot.index.log", _read_log, _write_log),
     # The folders of mdbox refer to their messages by the UIDs of this index.

@@ -57,11 +57,6 @@ def store(machine: Machine, config_dir: str) -> Store:
     )
 
 
-def parse(output: str) -> dict[str, int]:
-    """Return the counters that QUERY has printed, by name."""
-    return {name: int(value) for name, value in re.findall(r"(?m)^(\w+)\t(\d+)$", output)}
-
-
 def highest_file_number(directory: str) -> int:
     """Return the highest number of an attachment file; 0 if there is none."""
     highest = 0
@@ -72,19 +67,20 @@ def highest_file_number(directory: str) -> int:
     return highest
 
 
-def raising(restored: Mapping[str, int], seen: Mapping[str, int], gap: int) -> str:
+def raising(restored: Mapping[str, int], seen: Mapping[str, int], age: float) -> str:
     """Return the statements that leave a gap after each counter.
 
-    seen: higher values that some counters are known to have had.
+    seen: higher values that some counters are known to have had. age: that of the backup.
     """
-    statements = []
+    statements, gap = [], counters.gap(age)
     for name, value in restored.items():
         highest = max(value, seen.get(name, 0))
         if name == _SOURCE_KEYS:
             key = (highest + gap).to_bytes(8, "little").hex()
             statement = f"UPDATE settings SET value = X'{key}' WHERE name = '{name}'"
         elif name == _UIDS:
-            uid = counters.skip(highest, gap)
+            # All folders share this counter, so BUSY_GAP would be too little for a large site.
+            uid = counters.skip(highest, counters.uid_gap(age) + min(highest, gap // 10))
             statement = f"UPDATE settings SET value = '{uid}' WHERE name = '{name}'"
         else:
             number = counters.skip(highest, gap)

@@ -2,13 +2,18 @@
 """Raise the counters of the restored mail before any service starts; see mailha.products.counters.
 
 The folders of Dovecot and Cyrus are found by their files. So neither the configuration nor a list
-of the users is needed, and the server may run in a container. Kopano counts in its database.
+of the users is needed, and the server may run in a container. Kopano and BlueMind 5 count in their
+databases.
+
+A pair raises the folders in the copy while the mail is running. After the stop, it reads only those
+present files again that have changed meanwhile.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 from typing import Iterator
 
@@ -17,43 +22,62 @@ from mailha.common import errors
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import shell
 from mailha.products import counters, dumps
+from mailha.products.bluemind import counters as bluemind
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
-from mailha.products.counters import FolderCounters
+from mailha.products.counters import MANUAL, FolderCounters
 from mailha.products.cyrus import index as cyrus
 from mailha.products.database_servers import PACEMAKER
 from mailha.products.dovecot import counters as dovecot
 from mailha.products.kopano import counters as kopano
 from mailha.products.kopano.product import PRODUCT as KOPANO
 from mailha.products.kopano.profile import CONFIGURATION_DIRECTORY
+from mailha.site.backup import QUERY_TIMEOUT
+from mailha.site.places import is_within
 from mailha.steps.step import Step
+from mailha.sync import safe_paths
 from mailha.tasks.restore import databases, directories
-from mailha.tasks.restore.extracted import OF_DISK, ExtractedBackup
-from mailha.tasks.restore.record import DataPlace, Restore
+from mailha.tasks.restore.extracted import OF_DISK, WORK, ExtractedBackup
+from mailha.tasks.restore.record import DataPlace, Restore, RestoredFile
 
 _FILES = {kind.name: kind for kind in (*dovecot.FILES, cyrus.COUNTER_FILE)}
 
-_MANUAL = "'Message numbers' in /usr/share/doc/mailha/docs/restore.md"
+_IN_BLUEMIND = f"database={bluemind.DATABASE}\n"
+
+MAX_DEPTH = 100
+"""Deeper directories are not searched, because each level costs time for each file below it."""
+
+REREAD_TIMEOUT = 60.0
+"""After so many seconds of the stop, a folder that has changed gets a gap, and is not read."""
+
+_TIMESTAMP_STEP = 1.0
+"""Two changes of a file within so many seconds may leave the same ctime."""
+
+CLIENTS_NOTE = (
+    "Mail programs that ask only for changes, such as mbsync and those that use QRESYNC or "
+    "ActiveSync, will not show the messages that return. Their users must add the account again. "
+    "A program may have the only copy of newer mail, so save its files before it connects. "
+    f"See {MANUAL}."
+)
 
 
 def plan(restore: Restore, saved: ExtractedBackup) -> Iterator[str]:
-    """Yield a warning for the counters that the restore cannot raise."""
+    """Yield what the users must do, and a warning for the counters that cannot be raised."""
+    yield CLIENTS_NOTE
     if any(map(BLUEMIND.runs, all_resources(saved.cib))):
-        yield _warning("mailha cannot raise the counters in BlueMind's database")
+        if not _bluemind_databases(saved):
+            yield _warning("BlueMind's database is not in the backup, so it keeps its counters")
     elif _kopano_directories(saved):
         if not _kopano_database(saved):
             yield _warning("Kopano's database is not in the backup, so its counters are not raised")
     else:
-        found, readable = set(), set()
-        unlisted: list[str] = []
+        names: set[str] = set()
+        warnings: list[str] = []
         for place in restore.record.places:
-            top = saved.directory + place.saved
-            for folder, name in _find(place, top, unlisted):
-                found.add(place.saved + folder)
-                if _read(top, folder, name):
-                    readable.add(place.saved + folder)
-        if not found:
+            files = _read_all(place, saved.directory + place.saved, warnings)
+            names.update(file.name for file in files)
+        if not warnings and names <= {dovecot.LAST_VALIDITY.name}:
             yield _warning("mailha finds no folder of Dovecot or Cyrus whose UIDs it can raise")
-        yield from _skipped(found - readable, unlisted)
+        yield from warnings
 
 
 def undo_warning() -> str:
@@ -64,21 +88,28 @@ def undo_warning() -> str:
 def steps_before_stop(restore: Restore, saved: ExtractedBackup) -> list[Step]:
     """Return the steps that ask a running pair for its counters."""
 
-    def ask_kopano() -> None:
-        name = _kopano_database(saved)
+    def ask(name: str, script: str, query: str) -> None:
         kind = dumps.kind_of(name)
         assert kind is not None
-        client = kind._replace(script=dumps.QUERY_RUNNING_MARIADB)
+        client = kind._replace(script=script)
         variables = [f"HOME={os.path.expanduser('~root')}", f"instance={name.partition('@')[2]}"]
-        with contextlib.suppress(errors.Failed):  # a damaged database may be why it is restored
-            script = dumps.dump_script(restore.machine, client, f"{name}.service", [PACEMAKER])
-            query = _kopano_store(restore, saved).sql(kopano.QUERY)
-            output = restore.node.run(["env", *variables, *shell(script)], stdin=query)
-            restore.record.counters = kopano.parse(output)
+        script = dumps.dump_script(restore.machine, client, f"{name}.service", [PACEMAKER])
+        output = restore.node.run(["env", *variables, *shell(script)], stdin=query)
+        restore.record.counters.update(counters.parse(output))
 
-    if not _kopano_database(saved):
-        return []
-    return [restore.step("note counters", "read Kopano's present counters", ask_kopano)]
+    def note() -> str:
+        # A damaged database may be the reason for the restore. The gap covers its counters.
+        if name := _kopano_database(saved):
+            with contextlib.suppress(errors.Failed):
+                query = _kopano_store(restore, saved).sql(kopano.QUERY)
+                ask(name, dumps.QUERY_RUNNING_MARIADB, query)
+            return ""
+        for name in _bluemind_databases(saved):
+            with contextlib.suppress(errors.Failed):
+                ask(name, _IN_BLUEMIND + dumps.QUERY_RUNNING_POSTGRESQL, bluemind.QUERY)
+        return _raise_copies(restore, saved)
+
+    return [restore.step("note counters", "read the present counters", note)]
 
 
 def steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
@@ -87,13 +118,17 @@ def steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
         title = "raise Kopano's counters, so that no file number or UID is used twice"
         return [restore.step("counters", title, lambda: _raise_kopano(restore, saved))]
     title = "raise the counters of the folders, so that no UID is used twice"
-    return [restore.step("counters", title, lambda: _raise_folders(restore, saved))]
+    planned = [restore.step("counters", title, lambda: _raise_folders(restore, saved))]
+    if _bluemind_databases(saved):
+        title = "with BlueMind 5, raise the counters in its database"
+        planned.append(restore.step("bluemind", title, lambda: _raise_bluemind(restore, saved)))
+    return planned
 
 
 def _warning(problem: str) -> str:
     return (
         f"warning: {problem}. New messages may get numbers that the mail programs already know, "
-        f"and these programs would miss them or show other messages; see {_MANUAL}"
+        f"and these programs would miss them or show other messages; see {MANUAL}"
     )
 
 
@@ -107,8 +142,8 @@ def _skipped(damaged: set[str], unlisted: list[str]) -> Iterator[str]:
         yield _warning(f"cannot list {names}, so the UIDs of the folders there are not raised")
 
 
-def _gap(restore: Restore, saved: ExtractedBackup) -> int:
-    return counters.gap(restore.machine.clock.wall() - saved.facts.time)
+def _age(restore: Restore, saved: ExtractedBackup) -> float:
+    return restore.machine.clock.wall() - saved.facts.time
 
 
 def _find(place: DataPlace, top: str, unlisted: list[str]) -> Iterator[tuple[str, str]]:
@@ -119,6 +154,9 @@ def _find(place: DataPlace, top: str, unlisted: list[str]) -> Iterator[tuple[str
     pending = [""]
     while pending:
         folder = pending.pop()
+        if folder.count("/") > MAX_DEPTH:
+            unlisted.append(f"{place.path}{folder} (too deep)")
+            continue
         try:
             for entry in list(os.scandir(top + folder)):
                 if entry.is_dir(follow_symlinks=False):
@@ -137,31 +175,120 @@ def _read(top: str, folder: str, name: str) -> FolderCounters | None:
     """Return the counters in a file, or None if it is missing or damaged."""
     with contextlib.suppress(OSError, ValueError), directories.opened(top, folder) as directory:
         result = _FILES[name].read(f"{directory}/{name}")
-        if result.next_uid < 1 << 32 and result.modseq < 1 << 62:
+        if 0 <= result.next_uid < 1 << 32 and result.modseq < 1 << 62:
             return result
     return None
 
 
-def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
-    record, gap = restore.record, _gap(restore, saved)
-    found, readable = set(), set()
+def _read_all(place: DataPlace, top: str, warnings: list[str]) -> list[RestoredFile]:
+    """Return the readable files below `top`. Add warnings for the folders that have none."""
+    files, found, readable = [], set(), set()
     unlisted: list[str] = []
-    for place in record.places:
-        previous = f"/{directories.aside(record, place.disk)}{place.inside}"
-        with directories.opened(place.disk, place.inside) as top:
-            for folder, name in _find(place, top, unlisted):
-                found.add(place.path + folder)
-                restored, present = _read(top, folder, name), None
-                if restored is None:
-                    continue
+    for folder, name in _find(place, top, unlisted):
+        if saved := _read(top, folder, name):
+            files.append(RestoredFile(folder, name, saved, saved))
+        if name != dovecot.LAST_VALIDITY.name:
+            found.add(place.path + folder)
+            if saved:
                 readable.add(place.path + folder)
-                if restore.replaces_live_data:
-                    present = _read(place.disk, previous + folder, name)
-                raised = counters.continued(restored, present, gap)
-                if raised != restored:
-                    with directories.opened(top, folder) as directory:
-                        _FILES[name].write(f"{directory}/{name}", raised)
-    return "\n".join(_skipped(found - readable, unlisted))
+    warnings += _skipped(found - readable, unlisted)
+    return files
+
+
+def _state(top: str, file: RestoredFile) -> tuple[int, ...] | None:
+    """Return the ctime, inode and size of a file; zeros if it is missing, None after an error."""
+    try:
+        with safe_paths.parent(top, f"{file.folder}/{file.name}") as (directory, name):
+            status = os.lstat(name, dir_fd=directory)
+    except OSError as error:
+        return (0, 0, 0) if error.errno == errno.ENOENT else None
+    return status.st_ctime_ns, status.st_ino, status.st_size
+
+
+def _raise_file(top: str, file: RestoredFile, wanted: FolderCounters) -> bool:
+    """Raise the counters of a file, and never lower one. Return False if the file is refused."""
+    wanted = FolderCounters(*map(max, wanted, file.raised))
+    if wanted != file.raised:
+        with contextlib.suppress(ValueError), directories.opened(top, file.folder) as directory:
+            _FILES[file.name].write(f"{directory}/{file.name}", wanted)
+            file.raised = wanted
+    return file.raised == wanted
+
+
+def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
+    """Raise the folders in WORK above the present ones, which are in use."""
+    record, age = restore.record, _age(restore, saved)
+    warnings: list[str] = []
+    for number, place in enumerate(record.places):
+        os.makedirs(place.source, exist_ok=True)  # its loss may be the reason for the restore
+        with (
+            directories.own(place.disk, directories.own_name(record, place.disk, WORK)) as work,
+            directories.opened(place.disk, place.inside) as live,
+        ):
+            copy = f"{work}/{number}"
+            restore.counter_files[place.path] = _read_all(place, copy, warnings)
+            for file in restore.counter_files[place.path]:
+                settled = restore.machine.clock.wall() - _TIMESTAMP_STEP
+                state, present = _state(live, file), _read(live, file.folder, file.name)
+                is_raised = _raise_file(copy, file, counters.continued(file.saved, present, age))
+                if is_raised and state and state[0] / 1e9 < settled:
+                    file.compared = state
+    return "\n".join(warnings)
+
+
+def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
+    """Raise the folders in their places, unless _raise_copies() has seen the last change."""
+    record, age, clock = restore.record, _age(restore, saved), restore.machine.clock
+    deadline = clock.wall() + REREAD_TIMEOUT if restore.counter_files else math.inf
+    warnings: list[str] = []
+    refused = set()
+    for place in record.places:
+        aside = f"/{directories.aside(record, place.disk)}{place.inside}"
+        with (
+            directories.opened(place.disk, place.inside) as top,
+            directories.opened(place.disk, aside) as previous,
+        ):
+            files = restore.counter_files.get(place.path)
+            for file in _read_all(place, top, warnings) if files is None else files:
+                is_unchanged = file.compared and file.compared == _state(previous, file)
+                if is_unchanged or is_within(place.path + file.folder, place.spared):
+                    continue
+                present = None
+                if restore.replaces_live_data and clock.wall() < deadline:
+                    present = _read(previous, file.folder, file.name)
+                wanted = counters.continued(file.saved if present else file.raised, present, age)
+                if not _raise_file(top, file, wanted):
+                    refused.add(place.path + file.folder)
+    return "\n".join([*warnings, *_skipped(refused, [])])
+
+
+def _databases(saved: ExtractedBackup, kind: str) -> list[str]:
+    return [name for name in saved.facts.dumps if dumps.kind_of(name) is dumps.kind_of(kind)]
+
+
+def _bluemind_databases(saved: ExtractedBackup) -> list[str]:
+    """Return the names of the backup's database servers that BlueMind may use."""
+    has_bluemind = any(map(BLUEMIND.runs, all_resources(saved.cib)))
+    return _databases(saved, "postgresql") if has_bluemind else []
+
+
+def _raise_bluemind(restore: Restore, saved: ExtractedBackup) -> str:
+    with contextlib.suppress(errors.NotInstalled):
+        if BLUEMIND.installed_version(restore.machine, QUERY_TIMEOUT).release < (5, 0):
+            return ""  # its table only mirrors Cyrus
+    statements = bluemind.raising(restore.record.counters, _age(restore, saved))
+    script, names = _IN_BLUEMIND + dumps.CHANGE_STOPPED_POSTGRESQL, _bluemind_databases(saved)
+    problems = []
+    for name in names:
+        try:
+            command = databases.as_owner(restore, saved, name, script)
+            restore.node.run(command, stdin=statements, timeout=COPY_TIMEOUT)
+        except errors.Failed as error:
+            problems.append(f"cannot raise BlueMind's counters {error.reason}")
+            if name not in saved.ignored and "does not exist" not in error.reason:
+                remedy = f"fix that; or restore with --ignore {name}, and follow {MANUAL}"
+                raise errors.Failed(problems[-1], remedy=remedy) from None
+    return _warning(problems[0]) if len(problems) == len(names) else ""
 
 
 def _kopano_directories(saved: ExtractedBackup) -> list[str]:
@@ -172,12 +299,7 @@ def _kopano_directories(saved: ExtractedBackup) -> list[str]:
 
 def _kopano_database(saved: ExtractedBackup) -> str:
     """Return the name of the backup's database that Kopano uses, or ""."""
-    if _kopano_directories(saved):
-        for name in saved.facts.dumps:
-            kind = dumps.kind_of(name)
-            if kind and kind.name == "mariadb":
-                return name
-    return ""
+    return next(iter(_databases(saved, "mariadb")), "") if _kopano_directories(saved) else ""
 
 
 def _kopano_store(restore: Restore, saved: ExtractedBackup) -> kopano.Store:
@@ -195,7 +317,7 @@ def _raise_kopano(restore: Restore, saved: ExtractedBackup) -> str:
         output = restore.node.run(command, stdin=store.sql(kopano.QUERY), timeout=COPY_TIMEOUT)
         next_file = kopano.highest_file_number(store.attachments) + 1
         seen[kopano.FILE_NUMBERS] = max(next_file, seen.get(kopano.FILE_NUMBERS, 0))
-        statements = kopano.raising(kopano.parse(output), seen, _gap(restore, saved))
+        statements = kopano.raising(counters.parse(output), seen, _age(restore, saved))
         restore.node.run(command, stdin=store.sql(statements), timeout=COPY_TIMEOUT)
     except errors.Failed as error:
         problem = f"cannot raise Kopano's counters {error.reason}"
@@ -204,6 +326,6 @@ def _raise_kopano(restore: Restore, saved: ExtractedBackup) -> str:
             return _warning(problem)
         raise errors.Failed(
             f"{problem}; users would get the messages of other users",
-            remedy=f"fix that; or restore with --ignore {name}, and follow {_MANUAL}",
+            remedy=f"fix that; or restore with --ignore {name}, and follow {MANUAL}",
         ) from None
     return ""

@@ -153,8 +153,9 @@ class PairRestore(Restore):
 
         steps = [places.copy_step(self, saved)]
         if not self.may_have_served():
-            steps += [*counters.steps_before_stop(self, saved), self._stop_step()]
-            steps += places.exchange_steps(self, saved)
+            if _BANNED not in self.record.done:
+                steps += counters.steps_before_stop(self, saved)
+            steps += [self._stop_step(), *places.exchange_steps(self, saved)]
         title = "hold the queued mail, because the backup may lack its recipients"
         return [*steps, self.step(_COMPLETE, title, complete), *self._last_steps()]
 

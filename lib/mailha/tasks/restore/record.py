@@ -18,6 +18,7 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import local
+from mailha.products.counters import FolderCounters
 from mailha.steps import apt, progress
 from mailha.steps.step import Step
 from mailha.tasks.description import MAX_SIZE
@@ -52,6 +53,21 @@ class DataPlace:
 
 
 @dataclass
+class RestoredFile:
+    """A file with counters, in the directory `folder` below its place.
+
+    saved, raised: its counters in the backup, and now.
+    compared: the state of the present file when that was read; None if it must be read.
+    """
+
+    folder: str
+    name: str
+    saved: FolderCounters
+    raised: FolderCounters
+    compared: tuple[int, ...] | None = None
+
+
+@dataclass
 class RestoreRecord:
     """One restore.
 
@@ -60,7 +76,7 @@ class RestoreRecord:
     dumps: the databases that get their dumps.
     done: the keys of the finished steps.
     queues, held: on a pair, the present queue directories, and the messages that were put on hold.
-    counters: on a pair, the counters that Kopano's present database had.
+    counters: on a pair, the counters that the present database of Kopano or BlueMind had.
     packages: on a fresh machine, the requests for the package manager.
     removed: the packages that have to make way for those.
     address, is_opening: --address and --pair-is-gone.
@@ -109,6 +125,8 @@ class Restore:
 
     def __init__(self, machine: Machine) -> None:
         self.machine, self.node = machine, local(machine)
+        self.counter_files: dict[str, list[RestoredFile]] = {}
+        """The files that this process has read, by the path of their place."""
 
     def save(self) -> None:
         """Write the record."""
