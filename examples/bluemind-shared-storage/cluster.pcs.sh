@@ -66,6 +66,7 @@ bind sieve spool/sieve
 bind cyrus_lib lib/cyrus
 bind postgresql lib/postgresql
 bind backups backups/bluemind
+bind queues cache/bm-core
 cluster resource create --no-default-ops bluemind_ip ocf:heartbeat:IPaddr2 \
     ip=203.0.113.100 cidr_netmask=24 nic=eth0 \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \

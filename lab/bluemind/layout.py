@@ -9,7 +9,7 @@ from bluemind.releases import Release
 
 DATA = ("spool/bm-docs", "spool/bm-elasticsearch", "spool/bm-hsm", "spool/bm-hollowed",
         "spool/bm-mapi", "spool/bm-filehosting", "spool/cyrus", "spool/postfix", "spool/sieve",
-        "spool/bluemind-pkgs", "lib/cyrus", "lib/postgresql", "backups/bluemind")
+        "spool/bluemind-pkgs", "lib/cyrus", "lib/postgresql", "backups/bluemind", "cache/bm-core")
 """Directories below /var that are stored on the shared disk, under the same names."""
 
 DOMAIN = "example.com"

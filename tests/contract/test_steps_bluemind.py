@@ -29,3 +29,13 @@ def test_firewall_backups_markers_and_unknown_units_follow_the_mail(machines):
     assert bob.read(SCRIPT) == alice.read(SCRIPT)
     assert bob.sh("cd /etc/bm; echo *.disabled") == "bm-core.disabled bm-eas.disabled"
     assert [dump.name for dump in backup.databases(alice.machine, [], site)] == ["bm-postgresql"]
+
+
+def test_queue_for_the_backup_of_bluemind_5_follows_the_mail(machines):
+    alice, queues = machines.alice, "/var/cache/bm-core"
+    alice.add_unit("bm-core.service", "bm-core")
+    alice.write(f"{queues}/file")
+    alice.sh(f"echo {queues} >>/var/lib/dpkg/info/bm-core.list")
+    assert queues not in machines.plan().site.contents.mounts
+    alice.sh("sed -i '/^Package: bm-core/,/^$/s/^Version:.*/Version: 5.0.3/' /var/lib/dpkg/status")
+    assert queues in machines.plan().site.contents.mounts

@@ -15,7 +15,7 @@ from whole_sites import check, sh, wait_for_pair, words
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 RELEASE_1_1 = "34698dcf"
-CORE = "systemctl show --property=MainPID --value bm-core"
+QUEUES = "/var/cache/bm-core"
 
 
 @pytest.fixture(scope="module")
@@ -40,21 +40,23 @@ def test_check_reports_the_damage(lab):
     assert bluemind_site.is_open(lab, 5432)
     result = check(lab, "bob")
     assert result.returncode == 1
-    for name in ("bm-iptables.service", "bm-forest-node.service", "/var/backups/bluemind"):
+    for name in ("bm-iptables.service", "bm-forest-node.service", "/var/backups/bluemind", QUEUES):
         assert name in words(result)
 
 
-def test_setup_repairs_the_pair_without_a_restart(lab):
-    before = sh(lab, "alice", CORE)
+def test_setup_repairs_the_pair(lab):
+    sh(lab, "alice", f"echo listed >{QUEUES}/sds-sync-queue/today.cq4")
     assert answer(lab).returncode == 0
     bluemind_site.require_whole_site(lab, "alice")
-    assert sh(lab, "alice", CORE) == before
+    core = "/proc/$(systemctl show --property=MainPID --value bm-core)"
+    assert f"{QUEUES}/sds-sync-queue/" in sh(lab, "alice", f"ls -l {core}/fd")
     repeat_until_success(lab, "alice", "check")
 
 
 def test_repair_holds_on_the_other_node(lab):
     succeed(lab, "alice", "switchover", "--yes")
     bluemind_site.require_whole_site(lab, "bob")
+    sh(lab, "bob", f"grep listed {QUEUES}/sds-sync-queue/today.cq4")
     repeat_until_success(lab, "alice", "check")
 
 

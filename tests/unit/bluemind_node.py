@@ -79,7 +79,7 @@ class Node:
         machine = self.machine
         machine.sockets.addresses.add(ADDRESS)
         machine.files.directories.add("/var/spool/postfix/var/run/saslauthd")
-        for path in (*self.profile.directories, *profile.OTHER_DATA, str(record)):
+        for path in (*self.profile.directories, *self.profile.other_data, str(record)):
             machine.files.directories.add(path)
             machine.mount(path, "ext4", "/dev/san")
         self.install(VERSIONS[release])

@@ -70,6 +70,15 @@ def test_undocumented_directory_is_a_warning(mailnode: Node) -> None:
     assert "/var/backups/bluemind" not in log
 
 
+def test_local_backup_queue_is_a_warning_since_release_5(make_bluemind: Make) -> None:
+    old, new = make_bluemind("4.9"), make_bluemind("5.1")
+    old.machine.files.directories.add("/var/cache/bm-core")
+    new.machine.unmount("/var/cache/bm-core")
+    result = new.start()
+    assert result.code == 0 and "/var/cache/bm-core is on this node's root" in result.log
+    assert "/var/cache/bm-core" not in old.start().log
+
+
 def test_read_only_directory_is_refused(mailnode: Node) -> None:
     mailnode.machine.mount("/var/spool/cyrus", "ext4", "/dev/san", "ro")
     mailnode.refuses(1, "/var/spool/cyrus", "read-only")

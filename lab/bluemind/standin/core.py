@@ -24,6 +24,9 @@ FOLDERS = ("/var/spool/bm-docs/lab", "/var/spool/bm-hsm/data", "/var/spool/bm-fi
 BODIES = "/var/spool/cyrus/data/by_hash"
 """Where core keeps mail in 5.x, which has no Cyrus."""
 
+BACKUP_QUEUE = "/var/cache/bm-core/sds-sync-queue"
+"""In 5.x, core keeps a file in this directory open."""
+
 
 class Core:
     """The state of one bm-core."""
@@ -47,6 +50,9 @@ class Core:
             give_up(f"Hazelcast cannot bind to {address}:{HAZELCAST_PORT}, from bm.ini: {error}")
         for folder in FOLDERS:
             os.makedirs(folder, exist_ok=True)
+        if installed.release(installed.text(installed.VERSION)) >= (5,):
+            os.makedirs(BACKUP_QUEUE, exist_ok=True)
+            os.open(f"{BACKUP_QUEUE}/metadata.cq4t", os.O_RDWR | os.O_CREAT, 0o644)
 
     def become_running(self) -> None:
         """Wait for the database. Then enter RUNNING, or UPGRADE if the data is older."""

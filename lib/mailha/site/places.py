@@ -19,6 +19,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount, is_at_or_below
+from mailha.node.packages import Version
 from mailha.node.paths import locate_each
 from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
 
@@ -39,6 +40,9 @@ SYSTEM_DIRECTORIES = """
 
 SERVER_BACKUPS = ("/var/backups/bluemind",)
 """Backups that a mail server lists in its database, and restores from. They must follow it."""
+
+BACKUP_QUEUES = {"bm-core": ((5, 0), "/var/cache/bm-core")}
+"""By package: since which release, and where, it lists the messages for its next backup."""
 
 _is_ignored = matcher(SYSTEM_DIRECTORIES + """
     /proc /sys /dev /run /tmp /boot /efi /etc /root /snap /cdrom /media/cdrom* /media/floppy*
@@ -118,11 +122,16 @@ class SitePaths:
             *self._searched, *self.directories, *taken, *kept, *foreign_mounts(machine)])
 
     def _add_server_backups(self, machine: Machine) -> None:
-        """Add SERVER_BACKUPS. One that has a disk of its own must not move onto the mail disk."""
+        """Add SERVER_BACKUPS and BACKUP_QUEUES. A backup that has a disk of its own stays."""
         disks = [mount.mount_point for mount in mounts.mounts(machine)
                  if is_at_or_below(mount.mount_point, "/var/backups")]
-        for path in SERVER_BACKUPS:
-            if is_within(path, [*self._taken, *self._kept, *disks]):
+        paths = list(SERVER_BACKUPS)
+        for name, (since, queue) in BACKUP_QUEUES.items():
+            package = self._database.packages.get(name)
+            if package and Version(package.version).release >= since and queue not in self._foreign:
+                paths.append(queue)
+        for path in paths:
+            if is_within(path, [*self._taken, *self._kept, *disks, *self.directories]):
                 continue
             if os.path.islink(self._root + path):
                 self._add_file(path, os.lstat(self._root + path))

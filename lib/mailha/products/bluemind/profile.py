@@ -47,6 +47,8 @@ CYRUS_SPOOL = "/var/spool/cyrus"
 """
 OTHER_DATA = ("/var/spool/bm-filehosting", "/var/backups/bluemind")
 """Directories with user data that BlueMind's documentation does not list."""
+CORE_QUEUES = "/var/cache/bm-core"
+"""The backup of BlueMind 5 saves only the messages listed there (SdsSyncQueue.java)."""
 POSTGRESQL_DATA = "/var/lib/postgresql"
 POSTGRESQL_PROGRAMS = (("/usr/lib/postgresql", "{}/{}/bin/postgres"),
                        ("/usr", "{}/{}/bin/postgres"))
@@ -182,6 +184,7 @@ class ReleaseProfile(NamedTuple):
     parts: for a directory that need not be a mount point itself, the subdirectories that must be
         mount points instead.
     unsynced: the directories in which messages are written without fsync, as by_hash/1/2/FILE.
+    other_data: directories that should be shared too. If one is not, the start only warns.
     """
 
     name: str
@@ -190,6 +193,7 @@ class ReleaseProfile(NamedTuple):
     parts: Mapping[str, Sequence[str]] = {
         CYRUS_SPOOL: (f"{CYRUS_SPOOL}/meta", f"{CYRUS_SPOOL}/data")}
     unsynced: Sequence[str] = ()
+    other_data: Sequence[str] = OTHER_DATA
 
     @property
     def services(self) -> dict[str, Service]:
@@ -205,7 +209,8 @@ RELEASES = (
     ReleaseProfile("4.2 to 4.9", (4, 2), {**_SHARED, **_CYRUS_DIRECTORIES, **_DIRECTORIES_SINCE_4}),
     ReleaseProfile("5.x", (5, 0), {**_SHARED, CYRUS_SPOOL: ("core",), **_DIRECTORIES_SINCE_4},
                    {CYRUS_SPOOL: (f"{CYRUS_SPOOL}/data",)},
-                   unsynced=(f"{CYRUS_SPOOL}/data", "/var/spool/bm-hsm/data")),
+                   unsynced=(f"{CYRUS_SPOOL}/data", "/var/spool/bm-hsm/data"),
+                   other_data=(*OTHER_DATA, CORE_QUEUES)),
 )
 """The release ranges, oldest first."""
 

@@ -175,7 +175,7 @@ class BlueMindValidation(Validation):
         if profile.CORE not in self.names or self._call.parameters["shared_dirs"] \
                 or not self._call.parameters["require_mount"]:
             return
-        for path in profile.OTHER_DATA:
+        for path in self.release.other_data:
             try:
                 mount = paths.locate(self._machine, path, disk_timeout(self._call)).mount
                 if mount.mount_point == "/" and self._machine.files.exists(path):
