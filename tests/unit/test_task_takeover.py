@@ -3,14 +3,19 @@
 
 from __future__ import annotations
 
+import io
 import json
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import drbd_records
 import pytest
-from fake_pair import interrupted, serving_pair
+from fake_pair import interrupted, isolation, serving_pair
 
 from mailha.cluster import mirrors
+from mailha.console import questions
 from mailha.node import drbd
+from mailha.node.commands import ChildMissing
 from mailha.steps.drbd import NAME
 from mailha.tasks.takeover import plan
 
@@ -19,9 +24,19 @@ TAKEOVER = "takeover --yes"
 
 @pytest.fixture(autouse=True)
 def network(monkeypatch):
-    monkeypatch.setattr(
-        plan, "_responds", lambda machine, host, port: bool(machine.pair.reach(host))
-    )
+    """Return the set of hosts that refuse connections."""
+    refusing = set()
+
+    def connect(address, timeout):
+        if address[0] in refusing:
+            raise ConnectionRefusedError
+        if not isolation.current_pair().reach(address[0]):
+            raise TimeoutError
+        return io.BytesIO()
+
+    monkeypatch.setattr(plan, "socket", SimpleNamespace(create_connection=connect))
+    monkeypatch.setattr(plan, "ThreadPoolExecutor", lambda count: ThreadPoolExecutor(1))
+    return refusing
 
 
 def without_alice(pair=None):
@@ -60,6 +75,41 @@ def test_nothing_starts_without_the_name_of_the_dead_node(typed):
     result = pair.run(TAKEOVER, on="bob", stdin=typed)
     assert result.code == 1 and "alice has not been fenced" in result.out
     assert (pair.cluster.active, pair.cluster.lost) == ("", {"alice"})
+
+
+def test_refused_connection_and_missing_ping_are_shown_before_the_prompt(network):
+    def missing(ran):
+        raise ChildMissing("ping is not installed", command=["ping"])
+
+    pair = without_alice()
+    assert "warning" not in pair.run(TAKEOVER, on="bob").out
+    network.add("alice")
+    pair.bob.children.answer(["ping"], function=missing)
+    shown = " ".join(pair.run(TAKEOVER, on="bob").out.split())
+    assert "alice refuses connections" in shown and "ping is not installed" in shown
+    assert pair.run(TAKEOVER, on="bob", stdin="alice\n").code == 0
+
+
+@pytest.mark.parametrize("sign", ["responds", "refuses connections"])
+def test_node_that_returns_while_its_name_is_typed_is_not_called_off(network, monkeypatch, sign):
+    def type_name(prompt, remedy):
+        if sign == "responds":
+            pair.bob.children.answer(["ping"])
+        else:
+            network.add("alice")
+        return "alice"
+
+    pair = without_alice()
+    monkeypatch.setattr(questions, "read", type_name)
+    result = pair.run(TAKEOVER, on="bob")
+    assert result.code == 1 and sign in result.err
+    assert (pair.cluster.active, pair.cluster.lost) == ("", {"alice"})
+
+
+def test_plan_with_data_loss_says_what_the_mail_programs_will_miss():
+    line = f"takeover --dry-run {plan.ACCEPT_DATA_LOSS_OPTION}"
+    shown = " ".join(with_outdated_copy().run(line, on="bob").out.split())
+    assert "mbsync" in shown and "'Message numbers'" in shown
 
 
 def test_takeover_fails_if_the_mail_server_does_not_start():

@@ -18,6 +18,13 @@ from typing import BinaryIO, Callable, Iterator, NamedTuple
 
 MANUAL = "'Message numbers' in /usr/share/doc/mailha/docs/restore.md"
 
+CLIENTS_NOTE = (
+    "Mail programs that ask only for changes, such as mbsync and those that use QRESYNC or "
+    "ActiveSync, will not show the messages that return. Their users must add the account again. "
+    "A program may have the only copy of newer mail, so save its files before it connects. "
+    f"See {MANUAL}."
+)
+
 MIN_GAP, GAP_PER_SECOND = 1_000_000, 10
 """The gap after a counter whose last value is unknown grows with the age of the backup.
 

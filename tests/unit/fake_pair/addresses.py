@@ -53,7 +53,7 @@ def no_neighbours(machine, command):
     return ""
 
 
-@program("ping", "-c", "1", "-W", "1")
+@program("ping", "-c", "1", "-W")
 def ping(machine, command):
     return machine.pair.reach(command.arguments[-1]) is not None
 

@@ -52,17 +52,10 @@ REREAD_TIMEOUT = 60.0
 _TIMESTAMP_STEP = 1.0
 """Two changes of a file within so many seconds may leave the same ctime."""
 
-CLIENTS_NOTE = (
-    "Mail programs that ask only for changes, such as mbsync and those that use QRESYNC or "
-    "ActiveSync, will not show the messages that return. Their users must add the account again. "
-    "A program may have the only copy of newer mail, so save its files before it connects. "
-    f"See {MANUAL}."
-)
-
 
 def plan(restore: Restore, saved: ExtractedBackup) -> Iterator[str]:
     """Yield what the users must do, and a warning for the counters that cannot be raised."""
-    yield CLIENTS_NOTE
+    yield counters.CLIENTS_NOTE
     if any(map(BLUEMIND.runs, all_resources(saved.cib))):
         if not _bluemind_databases(saved):
             yield _warning("BlueMind's database is not in the backup, so it keeps its counters")

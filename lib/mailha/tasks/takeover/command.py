@@ -9,6 +9,7 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.products import counters
 from mailha.status.gather import View
 from mailha.steps import runner
 from mailha.tasks import arguments, roles, task, unit
@@ -43,11 +44,13 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if options.in_unit:
         unit.run_steps(machine, lambda: plan.steps(machine, view), terminal.line)
         return
+    doubts = plan.require_alone(machine, view, other)
     risk = _check(machine, options, view, other)
     steps = plan.steps(machine, view)
 
     def check_again() -> None:
         current = roles.read_view(machine)
+        doubts[:] = plan.require_alone(machine, current, other)
         new_risk = _check(machine, options, current, other)
         if new_risk and not risk:
             task.require_shown([], [new_risk])
@@ -56,10 +59,14 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     def confirm() -> None:
         """Have the administrator confirm that the other node is off, because no device did."""
         _explain_manual_fencing(terminal, other)
+        shown = list(doubts)
+        for doubt in shown:
+            terminal.say(f"warning: {doubt}")
         prompt = f"type '{other}' to confirm that it is off: "
         if questions.read(prompt, "run the command in a terminal").lower() != other.lower():
             raise errors.Failed(f"that is not '{other}', so nothing was started")
         check_again()
+        task.require_shown([], [doubt for doubt in doubts if doubt not in shown])
 
     def prepare() -> None:
         if not options.yes:
@@ -71,7 +78,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if risk:
         introduction += (
             f" Mail that only {other} has will be missing. When {other} returns, DRBD keeps the "
-            "two copies separate: see 'man mailha-drbd', Split brain."
+            "two copies separate: see 'man mailha-drbd', Split brain. New messages may get "
+            "numbers that the mail programs already know, so raise the numbers at once. "
+            f"{counters.CLIENTS_NOTE}"
         )
     if task.confirm_plan(terminal, options, introduction, [fencing, *steps]):
         task.launch(machine, terminal, ["takeover"], prepare)
@@ -79,7 +88,6 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
 def _check(machine: Machine, options: argparse.Namespace, view: View, other: str) -> str:
     """Return the accepted risk of missing mail, or "". Raises errors.Failed to refuse."""
-    plan.require_alone(machine, view, other)
     risk = plan.data_loss_risk(machine, view, other)
     if risk and not options.accept_data_loss:
         raise errors.Failed(

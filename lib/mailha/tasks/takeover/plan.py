@@ -49,8 +49,8 @@ def wait_for_boot(machine: Machine, say: Reporter) -> None:
         wait_until(BOOT_TIMEOUT, lambda: not is_starting())
 
 
-def require_alone(machine: Machine, view: View, other: str) -> None:
-    """Raise errors.Failed if the other node responds in any way."""
+def require_alone(machine: Machine, view: View, other: str) -> list[str]:
+    """Raise errors.Failed if the other node responds. Return the doubts that remain."""
     situation = view.situation
     if other in situation.status.online:
         raise errors.Failed(
@@ -58,7 +58,8 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
             remedy="use 'mailha switchover' to change the active node; 'mailha "
             "status' shows which node is active",
         )
-    sign = _find_sign_of_life(machine, view, other)
+    doubts: set[str] = set()
+    sign = _find_sign_of_life(machine, view, other, doubts)
     if sign:
         raise errors.Failed(
             f"{other} may still be running: {sign}",
@@ -73,9 +74,10 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
             "has no quorum; nothing was changed",
             remedy=witness.single_node_remedy(situation.corosync, other),
         )
+    return sorted(doubts)
 
 
-def _find_sign_of_life(machine: Machine, view: View, other: str) -> str:
+def _find_sign_of_life(machine: Machine, view: View, other: str, doubts: set[str]) -> str:
     state = pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower())
     if state in (pacemaker.ONLINE, pacemaker.STOPPED):
         return "it is a Corosync member"
@@ -88,8 +90,14 @@ def _find_sign_of_life(machine: Machine, view: View, other: str) -> str:
             for port in (0, *PORTS):
                 probes.append((address, executor.submit(_responds, machine, address, port)))
     for address, probe in probes:
-        if probe.result():
-            return f"{address} responds"
+        try:
+            if probe.result():
+                return f"{address} responds"
+        except ConnectionRefusedError:
+            # This is no proof: a firewall on the way may answer for a node that is off.
+            doubts.add(f"{address} refuses connections, so {other} or a firewall is answering")
+        except errors.Failed as error:
+            doubts.add(f"{address} was not tested with ping: {error.reason}")
     return ""
 
 
@@ -106,16 +114,18 @@ def _possible_addresses(machine: Machine, view: View, other: str) -> list[str]:
 
 
 def _responds(machine: Machine, address: str, port: int) -> bool:
-    """Return True if a TCP port is open. For port 0, test whether the address responds to ping."""
+    """Return True if a TCP port is open. For port 0, test whether the address responds to ping.
+
+    Raises ConnectionRefusedError, and errors.Failed if ping does not work.
+    """
+    if not port:
+        ping = ["ping", "-c", "1", "-W", f"{RESPONSE_TIMEOUT:.0f}", "--", address]
+        return machine.children.run(ping, timeout=3 * RESPONSE_TIMEOUT, accept=(0, 1)).code == 0
     try:
-        if port:
-            socket.create_connection((address, port), RESPONSE_TIMEOUT).close()
-        else:
-            machine.children.run(
-                ["ping", "-c", "1", "-W", f"{RESPONSE_TIMEOUT:.0f}", "--", address],
-                timeout=3 * RESPONSE_TIMEOUT,
-            )
-    except (OSError, errors.Failed):
+        socket.create_connection((address, port), RESPONSE_TIMEOUT).close()
+    except ConnectionRefusedError:
+        raise
+    except OSError:
         return False
     return True
 

@@ -107,7 +107,7 @@ class UseLocalCopy(ClusterStep):
         )
 
     def apply(self) -> None:
-        """Force a promotion. DRBD's fence-peer handler then bans the other node's promotion."""
+        """Force a promotion. The monitor of fencing-guard then bans the other node's promotion."""
         node, name = self.node, self._resource
         clone = mirrors.clone_of(cib.read(self._machine, QUERY_TIMEOUT), name)
         if self._node_with_newest_data() not in ("", self._local_name):
