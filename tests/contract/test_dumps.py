@@ -120,6 +120,15 @@ def test_old_dump_of_an_unused_ldap_directory_does_not_empty_the_real_one(sh, su
     assert "so its files are used" in sh("load slapd") and sh(USERS) == "sn: anna"
 
 
+def test_damaged_ldap_directory_without_a_dump_is_not_emptied(sh):
+    sh(f"suffix=dc=example,dc=org; {SLAPD}{IN_DEFAULTS}; : >{DUMPS}/slapd.ldif")
+    # This slapcat fails after the last entry, as for a damaged page.
+    sh("""printf '%s\\n' '#!/bin/sh' '/usr/sbin/real/slapcat "$@"' \\
+        'case "$*" in *" -b "*) exit 1; esac' >/root/slapcat; mkdir /usr/sbin/real
+        cp /usr/sbin/slapcat /usr/sbin/real; install /root/slapcat /usr/sbin/slapcat""")
+    assert "has no dump, and damaged files" in sh("refused load slapd") and sh(USERS) == "sn: anna"
+
+
 def test_mariadb_with_its_own_defaults_file_is_saved_and_restored(sh):
     functions = """
         sql() { mariadb --socket=/var/lib/own/socket -Ne "$1"; }

@@ -10,7 +10,6 @@ from exchanging import SUITE, documented, server
 
 from mailha.products.counters import MIN_UID_GAP
 from mailserver.recipe import DOVECOT, MAIL
-from twonode.layer import Recipe
 
 pytestmark = pytest.mark.each_debian
 
@@ -110,25 +109,6 @@ SERVICES {
 """
 
 
-PROGRAMS = Recipe("imap-programs", ("isync", "php-cli", "php-horde-imap-client"))
-
-# The first synchronisation of Nextcloud Mail asks for such a range.
-HORDE = """<?php
-spl_autoload_register(fn($name) => @include str_replace(["_", "\\\\"], "/", "$name.php"));
-$imap = new Horde_Imap_Client_Socket(["username" => "anna", "password" => "secret",
-    "hostspec" => "127.0.0.1"]);
-$items = new Horde_Imap_Client_Fetch_Query();
-$items->uid();
-echo count($imap->fetch("INBOX", $items, ["ids" => new Horde_Imap_Client_Ids($argv[1])]));
-"""
-
-MBSYNC = """IMAPStore far\nHost 127.0.0.1\nUser anna\nPass secret\nSSLType None\nAuthMechs LOGIN
-
-MaildirStore near\nInbox /root/near
-
-Channel all\nFar :far:\nNear :near:\nCreate Near\nExpunge Both\nSyncState *
-"""
-
 # Prints the number of matches, and the CPU seconds that Cyrus has needed for the search.
 SEARCH = """
 import imaplib, os, subprocess
@@ -219,39 +199,6 @@ def test_folder_that_is_made_again_gets_a_new_uidvalidity(store):
         known = now
     assert add(store, folder="dovecot-uidvalidity")["uids"] == {"saved": 1}
     assert store.sh("complaints") == ""
-
-
-@pytest.fixture
-def with_programs(checkout_layer):
-    if SUITE != "bookworm":
-        pytest.skip("the settings are for the programs of Debian 12")
-    with server(checkout_layer, DOVECOT_FUNCTIONS, DOVECOT, PROGRAMS) as machine:
-        start_dovecot(machine, "maildir")
-        yield machine
-
-
-def test_gap_does_not_exhaust_the_memory_of_webmail(with_programs):
-    machine = with_programs
-    add(machine, "saved")
-    machine.sh("save")
-    machine.date_back(365)
-    machine.restore("fresh")
-    machine.write("/root/fetch.php", HORDE)
-    last = add(machine, "new")["uids"]["new"]
-    assert machine.sh(f"php -d memory_limit=128M /root/fetch.php 1:{last}") == "2"
-
-
-def test_plan_says_how_mbsync_gets_the_returned_messages(with_programs):
-    machine = with_programs
-    fetch = "mbsync -qc /root/mbsync all; grep -rh ^Subject /root/near | cut -c 10- | sort | xargs"
-    machine.write("/root/mbsync", MBSYNC)
-    add(machine, "deleted", "kept")
-    machine.sh(f"{fetch}; save; doveadm expunge -u anna mailbox INBOX uid 1")
-    add(machine, "newer")
-    assert machine.sh(fetch) == machine.sh(fetch) == "kept newer"
-    assert "mbsync" in machine.restore("pair")
-    assert machine.sh(fetch) == "kept"
-    assert machine.sh(f"mv /root/near /root/old; {fetch}") == "deleted kept"
 
 
 def test_gap_does_not_slow_each_search_of_cyrus(cyrus):

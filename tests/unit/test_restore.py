@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 import struct
+import subprocess
 import time
 from pathlib import Path
 
@@ -17,6 +18,7 @@ import pytest
 from mailha.common import errors
 from mailha.node import packages
 from mailha.node.machine import Machine
+from mailha.pair.node import shell
 from mailha.services import release
 from mailha.site.backup import DIRECTORY
 from mailha.steps import runner
@@ -247,6 +249,17 @@ def test_database_outside_the_restored_data_is_not_emptied(saved, tmp_path, monk
     monkeypatch.setattr(databases, "kind_of", lambda name: kind)
     with pytest.raises(errors.Failed, match="has not come from the backup"):
         exchange.finishes()
+
+
+@pytest.mark.parametrize("name", ["mariadb", "postgresql"])
+def test_script_does_not_empty_a_database_for_the_dump_of_another(tmp_path, name):
+    files = {"PG_VERSION": "15", "ibdata1": "data"}
+    fill(tmp_path, files)
+    variables = {"PATH": os.defpath, "origin": f"{tmp_path}/other", "options": "", "instance": ""}
+    command = shell(databases.kind_of(name).load, str(tmp_path))
+    result = subprocess.run(command, cwd=tmp_path, env=variables, input=b"", capture_output=True)
+    assert result.returncode == 1 and b"the dump is of the server in" in result.stderr
+    assert tree(tmp_path) == files
 
 
 def test_old_queued_message_does_not_expire_at_once(tmp_path):

@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 import pytest
-from fake_pair import interrupted, serving_pair
+from fake_pair import FakePair, interrupted, serving_pair
 from fake_pair.interruptions import abort, kill
 from fake_pair.restore import ASIDE, DATA
 from test_task_setup import SETUP, two_machines
 
-from mailha.services.contents import ISOLATED
+from mailha.console import questions
+from mailha.services.contents import ISOLATED, SINGLE_FILE
 from mailha.steps import corosync
 
 RESTORE = "restore /backup --yes"
@@ -69,6 +70,52 @@ def test_unfinished_restore_is_reported_and_excludes_another_one():
     assert "a restore is unfinished" in pair.run("backup -- true").err
     assert "alice has the mail disk" in pair.run(RESTORE, on="bob").err
     assert served(pair) == "nothing"
+
+
+def test_data_are_not_exchanged_under_a_service_that_survives_the_ban(monkeypatch):
+    pair = with_data()
+    monkeypatch.setattr(pair.cluster, "place", lambda: None)
+    result = pair.run(RESTORE)
+    assert result.code == 1 and "did not stop" in result.err
+    assert served(pair) == "previous" and not pair.alice.files.exists(ASIDE)
+
+
+def fail_over(pair):
+    pair.bob.execute("crm_attribute", "--node", "alice", "--name", "standby", "--update", "on")
+
+
+def test_data_are_not_exchanged_after_a_failover_during_the_stop():
+    def at_moment(kind, text):
+        if served(pair) == "nothing":
+            pair.at_moment = lambda kind, text: None
+            fail_over(pair)
+
+    pair = with_data()
+    pair.at_moment = at_moment
+    result = pair.run(RESTORE)
+    assert result.code == 1 and "the mail disk has moved to bob" in result.err
+    assert pair.alice.read(DATA) == "previous"
+
+
+@pytest.mark.parametrize(
+    "make, event, reason",
+    [
+        (with_data, fail_over, "bob has the mail disk"),
+        (FakePair, lambda pair: pair.alice.write(SINGLE_FILE, ""), "already has a mail server"),
+    ],
+)
+def test_data_are_not_exchanged_after_a_change_at_the_prompt(monkeypatch, make, event, reason):
+    def answer(prompt, remedy):
+        event(pair)
+        return True
+
+    pair = make()
+    pair.alice.write(DATA, "previous")
+    monkeypatch.setattr("os.isatty", lambda descriptor: True)
+    monkeypatch.setattr(questions, "ask_yes_no", answer)
+    result = pair.run("restore /backup" + (" --pair-is-gone" if make is FakePair else ""))
+    assert result.code == 1 and reason in result.err
+    assert pair.alice.read(DATA) == "previous"
 
 
 def test_setup_does_not_pair_an_isolated_site():

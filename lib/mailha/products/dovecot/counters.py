@@ -11,6 +11,7 @@ mail-transaction-log.h). A Maildir also has a list of UIDs, which survives the l
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import re
 import struct
@@ -131,6 +132,7 @@ def _read_index(path: str, log_id: int, log_end: tuple[int, int]) -> tuple[int, 
     return validity, next_uid
 
 
+@functools.lru_cache(maxsize=1)  # the present log mostly equals the restored one
 def _replay(log: bytes, offset: int, initial: FolderCounters) -> FolderCounters:
     """Return the counters after the records of a log. Raises ValueError and struct.error."""
     validity, next_uid, modseq = initial

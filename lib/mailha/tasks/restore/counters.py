@@ -173,19 +173,18 @@ def _read(top: str, folder: str, name: str) -> FolderCounters | None:
     return None
 
 
-def _read_all(place: DataPlace, top: str, warnings: list[str]) -> list[RestoredFile]:
-    """Return the readable files below `top`. Add warnings for the folders that have none."""
-    files, found, readable = [], set(), set()
+def _read_all(place: DataPlace, top: str, warnings: list[str]) -> Iterator[RestoredFile]:
+    """Yield the readable files below `top`. Add warnings for the folders that have none."""
+    found, readable = set(), set()
     unlisted: list[str] = []
     for folder, name in _find(place, top, unlisted):
         if saved := _read(top, folder, name):
-            files.append(RestoredFile(folder, name, saved, saved))
+            yield RestoredFile(folder, name, saved, saved)
         if name != dovecot.LAST_VALIDITY.name:
             found.add(place.path + folder)
             if saved:
                 readable.add(place.path + folder)
     warnings += _skipped(found - readable, unlisted)
-    return files
 
 
 def _state(top: str, file: RestoredFile) -> tuple[int, ...] | None:
@@ -219,8 +218,9 @@ def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
             directories.opened(place.disk, place.inside) as live,
         ):
             copy = f"{work}/{number}"
-            restore.counter_files[place.path] = _read_all(place, copy, warnings)
-            for file in restore.counter_files[place.path]:
+            files = restore.counter_files[place.path] = []
+            for file in _read_all(place, copy, warnings):
+                files.append(file)
                 settled = restore.machine.clock.wall() - _TIMESTAMP_STEP
                 state, present = _state(live, file), _read(live, file.folder, file.name)
                 is_raised = _raise_file(copy, file, counters.continued(file.saved, present, age))

@@ -53,7 +53,7 @@ class MachineRestore(Restore):
 
     def plan(self, saved: ExtractedBackup) -> Iterator[str]:
         """Complete a new record. Yield what the administrator must know."""
-        self._require_fresh()
+        self.require_fresh()
         yield from saved.require_paths(saved.facts.paths)
         if not saved.site.group:
             raise errors.Failed(
@@ -83,7 +83,8 @@ class MachineRestore(Restore):
         elif absent := sorted(set(saved.site.nodes).difference(saved.facts.firewalls)):
             yield f"warning: the backup lacks the firewall of {errors.join_names(absent)}"
 
-    def _require_fresh(self) -> None:
+    def require_fresh(self) -> None:
+        """Raise errors.Failed if this machine has a mail server of its own."""
         ports = {listener.port for listener in self.machine.sockets.listeners()}
         is_serving = ports & survey.MAILBOX_PORTS and not self.node.exists(contents.ISOLATED)
         if is_serving or any(
