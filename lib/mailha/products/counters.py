@@ -2,9 +2,9 @@
 """The counters of a mail store, which a restore must not turn back.
 
 A client remembers the UIDs that it has seen. If a new message gets one of them, a POP3 client never
-fetches it, and an IMAP client shows the old message from its cache. The protocols allow gaps, so the
-clients keep their caches if a counter is raised. But Horde's IMAP library needs memory for each UID
-in a gap, and Cyrus's squat search needs time, so a gap between UIDs must be small.
+fetches it, and an IMAP client shows the old message from its cache. The protocols allow gaps, so
+the clients keep their caches if a counter is raised. But Horde's IMAP library needs memory for each
+UID in a gap, and Cyrus's squat search needs time, so a gap between UIDs must be small.
 """
 
 from __future__ import annotations

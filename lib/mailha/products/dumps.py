@@ -115,7 +115,7 @@ export PGHOST="$host" PGPORT="${ports%% *}"
 
 CHANGE_STOPPED_POSTGRESQL = _POSTGRESQL_PROGRAMS + (
     'postgres --single -j -D "$PWD" -c config_file=/dev/null -c exit_on_error=on '
-    '-c log_checkpoints=off -c log_min_error_statement=panic -c log_error_verbosity=terse '
+    "-c log_checkpoints=off -c log_min_error_statement=panic -c log_error_verbosity=terse "
     '-c log_line_prefix= -c lc_messages=C "$database"'
 )
 QUERY_RUNNING_POSTGRESQL = _POSTGRESQL_CLIENT + (

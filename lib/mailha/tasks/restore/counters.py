@@ -199,7 +199,7 @@ def _state(top: str, file: RestoredFile) -> tuple[int, ...] | None:
 
 def _raise_file(top: str, file: RestoredFile, wanted: FolderCounters) -> bool:
     """Raise the counters of a file, and never lower one. Return False if the file is refused."""
-    wanted = FolderCounters(*map(max, wanted, file.raised))
+    wanted = FolderCounters(*(max(values) for values in zip(wanted, file.raised)))
     if wanted != file.raised:
         with contextlib.suppress(ValueError), directories.opened(top, file.folder) as directory:
             _FILES[file.name].write(f"{directory}/{file.name}", wanted)
