@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
 from typing import Any, Iterator, List, Optional
 
 import pytest
@@ -298,6 +300,19 @@ def test_power_timeout_can_only_extend_the_deadline() -> None:
         node.obeys = False
         assert off(node, power_timeout=power_timeout).code == 1
         assert least < node.clock.now - 1000 <= most
+
+
+def test_advice_for_a_slow_bmc_can_be_followed() -> None:
+    node = Node()
+    node.obeys = False
+    reason = off(node).stderr
+    assert "time-out" not in reason and "timeout" not in reason
+    (title, page), = re.findall(r"'([^']+)' in /usr/share/doc/mailha/(\S+)", reason)
+    section = (Path(__file__).parents[2] / page).read_text().split(f"# {title}\n")[1]
+    name, value = re.findall(r"`(\w+)=(\d+)`", section)[0]
+    begin = node.clock.now
+    assert "unknown" not in off(node, **{name: value}).stderr
+    assert node.clock.now - begin > int(value) > deadline.ACTION_TIMEOUT
 
 
 def test_second_attempt_fits_into_pacemakers_timeout() -> None:

@@ -337,5 +337,7 @@ def avoid_timeout_words(reason: str) -> str:
 
     These words occur in option names and in messages from libraries and devices.
     """
+    reason = reason.replace("raise power_timeout",
+                            "follow 'A slow BMC' in /usr/share/doc/mailha/docs/fencing.md")
     reason = re.sub("timeout", "time-out", reason, flags=re.IGNORECASE)
     return re.sub("timed out", "ran out of time", reason, flags=re.IGNORECASE)
