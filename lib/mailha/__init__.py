@@ -9,16 +9,16 @@ mailha-common
     node        this machine: commands, systemd, processes, sockets, files, mounts, disks, packages
     agent       the frame of an OCF agent: loading, parameters, metadata, timeout, exit reason
     cluster     Pacemaker and Corosync: configuration, status, fence devices; fencing-guard
-    + __init__.py metadata/*
+    + __init__.py py.typed metadata/*
 
 fence-agents-mailha, which needs mailha-common
     fencing     the fence agents: power control with a verified result
 
 resource-agents-mailha, which needs mailha-common
     services    a group of services as one resource: start, stop, monitor, guards, records
-    validation  the validation library: what an agent outside mailha may import
     sync        config-sync: the replication of configuration from the active node
     products    one package for each mail server, MTA or database; a table of the other programs
+    validation  the validation library: what an agent outside mailha may import
     From the last three parts, the program `mailha` with the commands that the agents need:
     + console/__init__.py console/command_line.py console/journal.py console/terminal.py
     + tasks/__init__.py tasks/*/__init__.py tasks/accept_version/*

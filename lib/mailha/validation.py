@@ -38,15 +38,16 @@ def run(
     data_dir: str,
     parameters: Sequence[Parameter] = (),
     arguments: Callable[[Mapping[str, Any]], Iterable[str]] = lambda values: (),
-    check: Callable[[Mapping[str, Any]], Iterable[str]] = lambda values: (),
+    check: Callable[[Mapping[str, Any]], Iterable[str] | None] = lambda values: (),
+    require_block_device: bool = False,
 ) -> None:
     """Run the action on the command line for one daemon, and exit with its OCF exit code."""
 
     def declare() -> object:
-        from mailha.services import single_daemon
+        from mailha.products import single_daemon
 
         daemon = single_daemon.Daemon(
-            name, package, unit, program, port, data_dir, arguments, check
+            name, package, unit, program, port, data_dir, arguments, check, require_block_device
         )
         return single_daemon.declare(daemon, description, parameters)
 

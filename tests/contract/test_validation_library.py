@@ -69,6 +69,42 @@ def test_program_that_is_a_link_is_called_by_its_own_name(node):
     assert [call(node, action).returncode for action in ("start", "monitor", "stop")] == [0, 0, 0]
 
 
+def write_agent(node, program, arguments=(), more=""):
+    keywords = f"{program!r}, arguments=lambda values: {arguments!r}{more}"
+    node.path(AGENT).write_text(REDIS.replace('"/usr/bin/redis-server"', keywords))
+
+
+FORKING = """#!/usr/bin/python3
+import os, signal, socket
+if os.fork() == 0:
+    listener = socket.create_server(("127.0.0.1", 6379))
+signal.pause()
+"""
+
+
+def test_child_of_the_daemon_may_have_the_port(node):
+    node.path("/root/daemon").write_text(FORKING)
+    node.path("/root/daemon").chmod(0o755)
+    write_agent(node, "/root/daemon")
+    codes = [call(node, action).returncode for action in ("start", "monitor", "stop", "monitor")]
+    assert codes == [0, 0, 0, 7]
+
+
+def test_failed_start_quotes_the_daemon_and_names_its_log(node):
+    write_agent(node, "/usr/bin/redis-server", ["/missing.conf"])
+    reason = call(node, "start").stderr.partition("ocf-exit-reason:")[2]
+    assert "can't open config file" in reason and "/var/log/mailha/ldap-redis.log" in reason
+
+
+def test_stop_does_not_kill_other_programs_of_an_interpreter(node):
+    write_agent(node, "/usr/bin/perl")
+    sh(node, "perl -e 'fork or sleep' >/dev/null 2>&1")
+    start = call(node, "start")
+    assert start.returncode == 5 and "set manager=systemd" in start.stderr
+    assert [call(node, action).returncode for action in ("stop", "monitor")] == [0, 7]
+    sh(node, "pgrep --runstates R,S -x perl")
+
+
 def test_running_daemon_answers_and_prevents_the_removal_of_mailha(node):
     sh(node, TEST.splitlines()[0])
     assert call(node, "start").returncode == 0

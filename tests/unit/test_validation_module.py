@@ -16,6 +16,8 @@ from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha import validation
 from mailha.agent import loading, run
+from mailha.node import disks
+from mailha.services import records
 from mailha.validation import Parameter
 
 LIBRARY = Path(loading.LIBRARY)
@@ -74,7 +76,7 @@ def test_promised_names_and_signatures():
     assert Parameter._fields == ("name", "kind", "default", "description"), PROMISE
     signature = inspect.getfullargspec(validation.run)
     required = {"description", "package", "unit", "program", "port", "data_dir"}
-    optional = {"parameters", "arguments", "check"}
+    optional = {"parameters", "arguments", "check", "require_block_device"}
     assert signature.args == ["name"], PROMISE
     assert set(signature.kwonlyargs) == required | optional, PROMISE
     assert set(signature.kwonlydefaults) == optional, PROMISE
@@ -159,6 +161,60 @@ def test_mistake_in_a_parameter_is_named(node, parameter, reason):
     node.declaration["parameters"] = [parameter]
     assert node.call("meta-data") == 5
     assert reason in node.err
+
+
+@pytest.mark.parametrize("answer, code", [("the disk is slow", 5), ("", 0), (None, 0)])
+def test_check_may_return_its_reason(node, answer, code):
+    node.declaration["check"] = lambda values: answer
+    assert node.call("start") == code
+    assert not code or "ocf-exit-reason:the disk is slow" in node.err
+
+
+def test_string_of_arguments_is_not_split_into_letters(node):
+    node.declaration["arguments"] = lambda values: "-d 0"
+    assert node.call("start", manager="direct") == 1
+    assert "must return a list" in node.err
+
+
+def test_list_of_units_is_named_as_the_mistake(node):
+    node.declaration["unit"] = ["a.service", "b.service"]
+    assert node.call("meta-data") == 5
+    assert "unit must be one name" in node.err
+
+
+@pytest.mark.parametrize("kind", ["nfs4", "cifs"])
+@pytest.mark.parametrize("require_mount", ["true", "false"])
+def test_network_file_system_is_refused_on_request(node, kind, require_mount):
+    node.machine.mount(node.declaration["data_dir"], kind, "filer:/ldap")
+    assert [node.call("start"), node.call("stop")] == [0, 0]
+    node.declaration["require_block_device"] = True
+    assert node.call("start", require_mount=require_mount) == 5
+    assert "it is a network file system" in node.err
+    assert node.call("stop") == 0
+
+
+@pytest.mark.parametrize("kind, code", [("", 0), ("nfs", 5)])
+def test_block_device_is_accepted_unless_nfs_is_mounted_below(node, monkeypatch, kind, code):
+    monkeypatch.setattr(disks, "follow", lambda *arguments: disks.Chain())
+    node.declaration["require_block_device"] = True
+    if kind:
+        node.machine.mount(f"{node.declaration['data_dir']}/index", kind, "filer:/ldap")
+    assert node.call("start") == code, node.err
+
+
+@pytest.mark.parametrize("program", ["/opt/bin/perl5.36.0", "/opt/bin/java", "/opt/python3.11"])
+@pytest.mark.parametrize("is_recorded_by_1_3", [False, True])
+def test_stop_spares_other_programs_of_the_interpreter(node, program, is_recorded_by_1_3):
+    node.declaration["program"] = program
+    other = node.machine.processes.run(Program(program))
+    assert [node.call("start"), node.call("monitor")] == [0, 0]
+    if is_recorded_by_1_3:
+        group = records.read(node.machine, "ldap")
+        service = group.services[0]._replace(program=program, data_directory="")
+        records.write(node.machine, group._replace(services=[service]))
+    assert node.call("stop") == 0
+    assert [process.pid for process in node.machine.processes.find(program)] == [other.pid]
+    assert not node.machine.processes.find(PROGRAM)
 
 
 def trace(node, action):

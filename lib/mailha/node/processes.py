@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import time
 from signal import pidfd_send_signal  # Python 3.9
 from typing import Collection, Iterable, Iterator, Sequence
@@ -108,13 +109,22 @@ class Processes:
         number = os.makedev(*map(int, device.split(":")))
         return [process for process in self.all() if number in self._devices_of(process.pid)]
 
-    def _devices_of(self, pid: int) -> Iterator[int]:
+    def _links_of(self, pid: int) -> list[str]:
         links = ["cwd", "root"]
         with contextlib.suppress(OSError):          # the process has exited
             links += [f"fd/{name}" for name in os.listdir(f"{self._proc}/{pid}/fd")]
-        for link in links:
+        return [f"{self._proc}/{pid}/{link}" for link in links]
+
+    def _devices_of(self, pid: int) -> Iterator[int]:
+        for link in self._links_of(pid):
             with contextlib.suppress(OSError):
-                yield os.stat(f"{self._proc}/{pid}/{link}").st_dev
+                yield os.stat(link).st_dev
+
+    def paths_of(self, pid: int) -> Iterator[str]:
+        """Yield the directories and the open files of a pid."""
+        for link in self._links_of(pid):
+            with contextlib.suppress(OSError):      # the file has been closed
+                yield os.readlink(link)
 
     def is_same(self, process: Process) -> bool:
         """Return True if this process is still running: same pid and start time, not a zombie."""
@@ -274,6 +284,18 @@ class Process:
         """Return its working directory; "" if it has exited or access is denied."""
         return self._source.directory_of(self.pid)
 
+    def is_other_instance(self, unit: str, directory: str) -> bool:
+        """Return True if it runs in another service than `unit`, and does not use the directory.
+
+        The caller's own service does not count, because a daemon without a unit runs there.
+        """
+        cgroup = self.cgroup()
+        if not cgroup.endswith(".service") or cgroup.endswith(f"/{unit}") \
+                or cgroup == self._source.cgroup_of(os.getpid()):
+            return False
+        prefix = os.path.join(os.path.realpath(directory), "")
+        return not any(f"{path}/".startswith(prefix) for path in self._source.paths_of(self.pid))
+
     def runs(self, executable: str) -> bool:
         """Return True if the process is running this program, directly or through an interpreter.
 
@@ -293,6 +315,13 @@ class Process:
 def is_interpreter(executable: str) -> bool:
     """Return True if the program is a Python interpreter (kopano-search is a Python script)."""
     return executable.rpartition("/")[2].startswith("python")
+
+
+def runs_any_program(executable: str) -> bool:
+    """Return True for an interpreter or a shell: its processes have nothing else in common."""
+    names = (r"perl|python|platform-python|pypy|ruby|php|lua|luajit|tclsh|node|nodejs|java|dotnet|"
+             r"mono-sgen|beam\.smp|[gm]?awk|(ba|da|k|z)?sh|busybox|env")
+    return bool(re.fullmatch(rf"({names})(-?\d.*)?", os.path.basename(executable)))
 
 
 def script_of(arguments: list[str]) -> str:

@@ -8,7 +8,6 @@ service              what a service is, and which processes belong to it
 mailserver           the base class for product-specific behaviour
 actions, parameters  the actions and parameters that all mail agents share
 validation           checks that this node can run the group
-single_daemon        both subclasses for an agent outside mailha; see mailha.validation
 data, release        checks of the data disk, and of the version that last ran on the data
 start, launch        the preconditions for a start, and launching the services
 stop                 the stop action; Stop._kill_time() decides when a service is killed

@@ -312,6 +312,10 @@ def _check_sockets(machine: Machine, states: list[Health]) -> None:
                 lacks_listener=True)
             continue
         foreign_sockets = _find_foreign_sockets(machine, state.processes, expected)
+        if foreign_sockets and state.unit is None:
+            # Only the first process is recorded, but its child may have the socket.
+            others = find_processes(machine, [state.service])[state.service.name]
+            foreign_sockets = _find_foreign_sockets(machine, [*state.processes, *others], expected)
         if foreign_sockets and not any(map(machine.processes.is_same, state.processes)):
             states[index] = state._replace(phase=STARTING, reason="it exited during the check")
         elif foreign_sockets:

@@ -44,7 +44,7 @@ class RecordUnreadable(errors.Failed):
 _TEXT_FIELDS = {"unit": "unit", "program": "program", "main": "main",
                 "configuration": "configuration",
                 "default": "default_configuration", "option": "option", "leader": "leader",
-                "pidfile": "pid_file"}
+                "pidfile": "pid_file", "directory": "data_directory"}
 _LIST_FIELDS = {"listen": "listens", "ask": "extra_banners", "pipe": "pipes", "needs": "needs",
                 "daemon": "daemon_options", "tool": "tool_options"}
 # There can be many program paths, so they are grouped by directory: KEYWORD DIRECTORY NAME NAME...

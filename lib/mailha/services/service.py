@@ -6,7 +6,7 @@ from __future__ import annotations
 import posixpath
 from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 
-from mailha.node.processes import Process, config_file_in_arguments
+from mailha.node.processes import Process, config_file_in_arguments, runs_any_program
 from mailha.node.sockets import ANY_ADDRESS
 from mailha.node.systemd import Unit
 
@@ -121,6 +121,8 @@ class Service(NamedTuple):
 
     program: str = ""
     """The path of its executable. If this is "", only the unit identifies its processes."""
+    data_directory: str = ""
+    """If this is set, a process in another unit belongs to it only while it uses this directory."""
     link: str = ""
     """The path by which it is called without a unit, if that is a link to `program`."""
     arguments: Sequence[str] = ()
@@ -203,8 +205,10 @@ class Service(NamedTuple):
                 or self.tool_options and has_option(arguments, self.tool_options) \
                 or self.daemon_options and not has_option(arguments, self.daemon_options):
             return False
+        if self.data_directory:
+            return not process.is_other_instance(self.unit, self.data_directory)
         if not self.configuration:
-            return True
+            return not runs_any_program(self.program)   # a record of 1.3 may name an interpreter
         given_path = config_file_in_arguments(process.arguments, self.default_configuration,
                                               self.option)
         if self.helpers and not given_path.startswith("/"):

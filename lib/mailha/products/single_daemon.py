@@ -9,23 +9,27 @@ from __future__ import annotations
 
 import functools
 import os
-from typing import Any, Callable, Iterable, Iterator, Mapping, NamedTuple
+from typing import Any, Callable, Iterable, Iterator, Mapping, NamedTuple, Optional
 
 from mailha.agent.declaration import Agent, Call, Parameter
 from mailha.agent.values import Choice, Invalid, Path, Port, User
 from mailha.common import errors
+from mailha.node.files import read_beginning
 from mailha.node.machine import Machine
+from mailha.node.processes import runs_any_program
 from mailha.node.sockets import ANY_ADDRESS
-from mailha.services import guards, updating
+from mailha.products.cyrus import storage_check, storage_rules
+from mailha.services import guards, managers, updating
 from mailha.services.actions import actions
 from mailha.services.mailserver import MailServer
-from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
+from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, disk_timeout, require_stonith
+from mailha.services.release import VersionCheck
 from mailha.services.service import DIRECT, SYSTEMD, Group, Listening, Service
 from mailha.services.validation import Validation
 
 KINDS = {"path": Path(), "user": User()}
 
-AuthorFunction = Callable[[Mapping[str, Any]], Iterable[str]]
+AuthorFunction = Callable[[Mapping[str, Any]], Optional[Iterable[str]]]
 
 
 class Daemon(NamedTuple):
@@ -39,6 +43,14 @@ class Daemon(NamedTuple):
     data_dir: str
     arguments: AuthorFunction
     check: AuthorFunction
+    require_block_device: bool
+
+    def executable(self) -> str:
+        """Return the program as the kernel reports it, or "" if it identifies no process."""
+        path = self.program and os.path.realpath(self.program)
+        first_line = _first_line(read_beginning(path))
+        is_other_script = first_line.startswith("#!") and "python" not in first_line
+        return "" if is_other_script or runs_any_program(path) else path
 
     def service(self, call: Call) -> Service:
         """Return the daemon as a service, without its arguments."""
@@ -46,7 +58,8 @@ class Daemon(NamedTuple):
             self.name,
             self.unit,
             touches_data=True,
-            program=os.path.realpath(self.program),  # as the kernel reports it
+            program=self.executable(),
+            data_directory=call.parameters["data_dir"],
             link=self.program,  # redis-server, for one, chooses its mode by this name
             listens=[Listening("connect", ANY_ADDRESS, call.parameters["port"])],
         )
@@ -56,6 +69,8 @@ def declare(
     daemon: Daemon, description: str, own_parameters: Iterable[tuple[str, str, str, str]]
 ) -> Agent:
     """Return the agent. Raises ValueError for a mistake in a parameter."""
+    if not isinstance(daemon.unit, str):
+        raise ValueError("unit must be one name; write one agent for each unit")
     parameters = _common_parameters(daemon)
     for name, kind, default, text in own_parameters:
         if kind not in KINDS:
@@ -128,6 +143,28 @@ class DaemonValidation(Validation):
     def package(self, name: str) -> str:
         return self._daemon.package
 
+    def software(self) -> Iterator[errors.MailhaError]:
+        if self.manager == DIRECT and not self._daemon.executable():
+            yield errors.NotAllowedHere(
+                f"manager=direct cannot identify the processes of program '{self._daemon.program}'",
+                remedy="set manager=systemd",
+            )
+        else:
+            yield from super().software()
+
+    def data(self) -> Iterator[errors.MailhaError]:
+        """Check the kind of storage first, because that does not wait for a dead NFS server."""
+        if self._daemon.require_block_device:
+            rule = storage_rules.BLOCK._replace(own_mount=False)  # require_mount decides that
+            verdict = storage_check.check_path(
+                storage_check.Survey(self._machine, disk_timeout(self._call)),
+                storage_rules.StoragePath(self.data_directory(), rule),
+            )
+            if not verdict.fit:
+                yield errors.NotAllowedHere(verdict.reason, remedy=verdict.remedy)
+                return
+        yield from super().data()
+
     def findings(self) -> Iterator[errors.MailhaError]:
         """Yield the library's findings, or else those of the author, who relies on the disk."""
         common_findings = list(super().findings())
@@ -139,7 +176,12 @@ class DaemonValidation(Validation):
     def _ask(self, name: str, function: AuthorFunction) -> list[str]:
         """Call a function of the author. Its exception is not reported as a bug of mailha."""
         try:
-            return [str(item) for item in function(dict(self._call.parameters))]
+            answer = function(dict(self._call.parameters)) or ()
+            if not isinstance(answer, str):
+                return [str(item) for item in answer]
+            if name == "arguments":
+                raise TypeError("it must return a list, not a string")
+            return [answer]
         except errors.MailhaError:
             raise
         except Exception as error:
@@ -166,3 +208,13 @@ class DaemonServer(MailServer):
 
     def release(self, group: Group) -> None:
         return None
+
+    def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
+        """Return the daemon's last line, and where the others are."""
+        if self.call.parameters["manager"] == DIRECT:
+            log = managers.output_path(self.call.resource, service)
+            line = self.machine.files.text(log).strip().rpartition("\n")[2]
+        else:
+            log = f"'journalctl -u {service.unit}'"
+            line = managers.last_line(self.machine, service.unit, self.begin)
+        return f"{managers.printable_line(line) or 'none'}; see {log}"
