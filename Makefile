@@ -35,7 +35,7 @@ version := $(shell sed -n 's/^__version__ = "\(.*\)"/\1/p' lib/mailha/__init__.p
 agents := $(notdir $(wildcard agents/*))
 programs := $(wildcard fence/* bin/*)
 units := $(wildcard units/*.service units/*.timer units/*.d/*.conf)
-modules := $(shell cd lib && find mailha -name '*.py' -o -name '*.xml' | sort)
+modules := $(shell cd lib && find mailha -name '*.py' -o -name '*.xml' -o -name py.typed | sort)
 documents := $(shell find examples docs -type f | sort)
 pages := $(patsubst man/%.in,%,$(wildcard man/*.8.in))
 
@@ -56,10 +56,12 @@ all:
 	@echo "There is nothing to build: sudo make install"
 
 # Monitors run during an update, so the order matters: the new modules, then the agents that import
-# them, then the removal of the old modules.
+# them, then the removal of the old modules. An interrupted upgrade of the packages may have left
+# in-use, which would keep the previous library in use.
 install:
 	for module in $(modules); do \
 	    $(INSTALL) -D -m 0644 lib/$$module $(DESTDIR)$(OCF)/lib/$$module || exit 1; done
+	rm -f $(DESTDIR)$(LIBDIR).previous/in-use
 	$(INSTALL) -d $(DESTDIR)$(AGENTDIR) $(DESTDIR)$(SBINDIR) $(DESTDIR)$(UNITDIR)
 	$(INSTALL) -m 0755 $(addprefix agents/,$(agents)) $(DESTDIR)$(AGENTDIR)
 	$(INSTALL) -m 0755 $(programs) $(DESTDIR)$(SBINDIR)
@@ -129,9 +131,13 @@ uninstall:
 check:
 	tests/run check
 
+# pytest 6.2 does not know the setting pythonpath. Debian 11 has 6.0, which cannot run the tests.
 test-agents:
-	$(PYTHON) -B -m pytest -q -p no:cacheprovider -m 'not extended' \
-	    $(sort $(wildcard $(patsubst %,tests/unit/test_%*.py,*agent fencing_ services_)))
+	if $(PYTHON) -c 'import pytest, sys; sys.exit(hasattr(pytest, "MonkeyPatch"))'; \
+	then echo "The tests are skipped: they need pytest 6.2 or later."; \
+	else PYTHONPATH=lib:lab:tests:packages $(PYTHON) -B -m pytest -q -p no:cacheprovider \
+	    -o addopts= -m 'not extended' \
+	    $(sort $(wildcard $(patsubst %,tests/unit/test_%*.py,*agent fencing_ services_))); fi
 
 format:
 	/usr/bin/python3 tests/lint/formatting.py

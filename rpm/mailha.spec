@@ -33,6 +33,11 @@ Requires:       %{name}-common = %{version}-%{release}
 Requires:       fence-agents-%{name} = %{version}-%{release}
 Requires:       resource-agents-%{name} = %{version}-%{release}
 Requires(preun): fence-agents-%{name} resource-agents-%{name}
+Requires:       e2fsprogs
+Requires:       hostname
+Requires:       iputils
+Requires:       kmod
+Requires:       openssl
 Requires:       pacemaker
 Requires:       python3-lxml
 Recommends:     (python3-dns or python3-dnspython)
@@ -200,6 +205,8 @@ fi
 
 %files common -f %{name}-common.files
 %license LICENSE
+%dir %{ocf}
+%dir %{ocf}/lib
 %if "%{_docdir}" != "%{named_docdir}"
 %{named_docdir}/%{name}
 %endif

@@ -89,6 +89,7 @@ def expected_files() -> Dict[str, int]:
     for path in (*(CHECKOUT / "lib/mailha").rglob("*.py"), *CHECKOUT.glob("lib/mailha/metadata/*")):
         files[f"{LIBRARY}/{path.relative_to(CHECKOUT / 'lib/mailha')}"] = 0o644
     files["/usr/share/bash-completion/completions/mailha"] = 0o644
+    files[f"{LIBRARY}/py.typed"] = 0o644
     files["/etc/needrestart/conf.d/mailha.conf"] = 0o644
     units = CHECKOUT / "units"
     for path in (*units.glob("*.service"), *units.glob("*.timer"), *units.glob("*.d/*")):
@@ -263,7 +264,7 @@ def test_packaged_documents_have_no_broken_links(machine: BareSandbox, unpacked)
 def test_packages_declare_their_dependencies(machine: BareSandbox, deb: str, rpm: str) -> None:
     others = {"fence-agents-mailha": {"python3-cryptography", "python3-pexpect"},
               "resource-agents-mailha": {"pacemaker", "pacemaker-remote", "rsync"},
-              "mailha": {"pacemaker", "python3-lxml"}}
+              "mailha": {"kmod", "openssl", "pacemaker", "python3-lxml"}}
     for described in split.PACKAGES:
         name = described.name
         for query in (f"dpkg-deb -f {all_four(deb)[name]} Depends",
@@ -379,11 +380,14 @@ def test_remove_deletes_guards_and_purge_deletes_state(installed: BareSandbox) -
 
 
 def test_make_installs_and_uninstalls_with_destdir(machine: BareSandbox) -> None:
-    script = (f"cd /usr/src/mailha-{VERSION}; make -s install DESTDIR=/tmp/root; find /tmp/root "
+    script = (f"cd /usr/src/mailha-{VERSION}; "
+              "install -D /dev/null /tmp/root/usr/lib/ocf/lib/mailha.previous/in-use; "
+              "make -s install DESTDIR=/tmp/root; find /tmp/root "
               "-type f; make -s uninstall DESTDIR=/tmp/root; echo ---; find /tmp/root -type f")
     before, after = shell(machine, script).stdout.split("---\n")
     files: Set[str] = {line[len("/tmp/root"):] for line in before.splitlines()}
     assert set(expected_files()) <= files and after == ""
+    assert "in-use" not in before, "the previous library would stay in use"
 
 
 def test_make_uninstalls_only_if_no_resource_runs(machine: BareSandbox) -> None:

@@ -77,6 +77,8 @@ def install(machine: Machine, sources: dict[Path, Path]) -> None:
     try:
         # A monitor may run at any moment, and a new agent needs the new modules.
         _copy(machine, sources, MODULES, MODULES)
+        # An interrupted upgrade of the packages would keep the previous library in use.
+        Path(f"{MODULES}.previous/in-use").unlink(missing_ok=True)
         for link in filter(Path.is_symlink, (AGENTS, DOCUMENTS)):       # see _remove_old_links
             copy = link.with_name(f".{link.name}.new")
             _copy(machine, sources, link, copy)
