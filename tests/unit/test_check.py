@@ -567,7 +567,6 @@ def test_address_that_moves_during_the_check_is_not_reported():
 
 def test_address_conflict_is_probed_on_the_active_node():
     node = FakeMachine()
-    assert addresses.find_foreign_owners(node, situation()) == {}, "without arping"
     node.children.answer(["ip"], stdout=b"2: eth0    inet 192.0.2.50/24 scope global eth0\n")
     node.children.answer(["arping"], stdout=b"ARPING 192.0.2.50 from 0.0.0.0 eth0\n"
                          b"Received 0 response(s)\n")
@@ -577,6 +576,18 @@ def test_address_conflict_is_probed_on_the_active_node():
     assert addresses.find_foreign_owners(node, situation()) == {"192.0.2.50": "8e:e0:82:6b:20:d8"}
     assert node.children.ran[-1].argv[-2:] == ["eth0", "192.0.2.50"]
     assert addresses.find_foreign_owners(node, situation(seen=status(active="alice"))) == {}
+
+
+@pytest.mark.parametrize("code", [None, 1, 2])
+def test_missing_or_failing_arping_is_reported(code):
+    node, seen = FakeMachine(), situation()
+    node.children.answer(["ip"], stdout=b"2: eth0    inet 192.0.2.50/24 scope global eth0\n")
+    if code:
+        node.children.answer(["arping"], code=code)
+    assert addresses.find_foreign_owners(node, seen) == {}
+    finding, = addresses.find_problems(seen)
+    assert (finding.check, finding.level) == ("address-unknown", "note")
+    assert "arping" in finding.found
 
 
 def test_one_mistake_is_one_finding():

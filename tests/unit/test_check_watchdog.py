@@ -193,6 +193,15 @@ def test_mail_without_pacemaker_is_critical_on_its_node(witnessed, command):
     assert "watchdog-disarmed" not in call(witnessed, command).out
 
 
+@pytest.mark.parametrize("command", ["check", "status"])
+@pytest.mark.parametrize("path", ["/proc/self/mountinfo", "/var/lib/pacemaker/cib/cib.xml"])
+def test_error_does_not_hide_mail_without_a_watchdog(witnessed, command, path):
+    witnessed.children.answer(QUERY, code=102)
+    witnessed.systemd.add("pacemaker.service", FakeUnit())
+    witnessed.files.put(path, b"damaged\n")
+    assert "it is unknown whether the mail disk" in call(witnessed, command, "--json").out
+
+
 def test_enabled_sbd_is_reported_if_pacemaker_does_not_start(node):  # noqa: F811
     node.children.answer(QUERY, code=102)
     node.systemd.add("pacemaker.service", FakeUnit())

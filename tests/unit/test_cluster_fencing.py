@@ -327,6 +327,14 @@ def test_diskless_sbd_counts_where_it_is_really_in_use(guard: GuardNode, timeout
     assert guard.start().code == code
 
 
+def test_unreadable_quorum_settings_are_not_taken_for_a_witness(guard: GuardNode) -> None:
+    guard.pacemaker.load("diskless_sbd.xml")
+    guard.machine.files.put("/etc/corosync/corosync.conf", b"#" * (2 << 20))
+    assert guard.start().code == 0
+    answer = guard.monitor()
+    assert answer.code == 190 and answer.reason.startswith("it is unknown whether a node can")
+
+
 def test_two_nodes_with_only_watchdogs_cannot_fail_over(guard: GuardNode) -> None:
     guard.pacemaker.load("diskless_sbd.xml")
     guard.machine.files.put("/etc/corosync/corosync.conf", b"quorum {\n  two_node: 1\n}\n")

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 from fake_pair import interrupted, serving_pair
+from mailha.cli.setup_answer import serve_request
 from mailha.site.packages import DPKG
 from mailha.sync.settings import SyncPlaces
 from mailha.tasks.task import HANDED_OVER
@@ -89,6 +90,24 @@ def test_upgrade_of_systemd_does_not_restart_networkd_under_the_mail(runs_networ
         pair.alice.systemd.start("systemd-networkd.service")
     assert pair.run(UPDATE).code in (0, HANDED_OVER)
     assert pair.alice.apt.roles == {"systemd": role}
+
+
+@pytest.mark.extended
+def test_node_is_not_rebooted_if_its_modules_cannot_be_checked():
+    pair = offering("linux-image-virtual")
+    for path in ("/proc/drbd", "/boot/vmlinuz-6.8.0-10", "/lib/modules/6.8.0-10/modules.dep"):
+        pair.bob.write(path, "")
+    pair.bob.children.answer(["modinfo"], code=2)
+    result = pair.run(UPDATE)
+    assert result.code == 1 and "modinfo" in result.err and pair.bob.boots == 0
+    assert pair.run(f"{UPDATE} --ignore module-missing").code == HANDED_OVER
+
+
+@pytest.mark.extended
+def test_release_that_does_not_know_the_check_of_modules_is_rebooted():
+    pair = offering("linux-image-virtual")
+    pair.bob.functions["kernel_modules.boot_problems"] = lambda machine: serve_request(machine, "")
+    assert pair.run(UPDATE).code == HANDED_OVER and pair.bob.boots == 1
 
 
 @pytest.mark.extended

@@ -15,7 +15,8 @@ from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
 from mailha.findings import catalog
-from mailha.findings.finding import CRITICAL, WARNING, Finding
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.node.commands import exit_error
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.site.addresses import ip_of
@@ -23,21 +24,18 @@ from mailha.site.addresses import ip_of
 ARPING = ("arping", "-D", "-c", "1", "-w", "1", "-I")
 """The iputils version of arping. It waits one second for a reply, which normally never comes."""
 
-COMMAND_TIMEOUT = 1.5
+COMMAND_TIMEOUT = 3.0
 
 
 def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str]:
-    """Map each local floating IPv4 address to the MAC of any other machine that answers for it."""
+    """Map each local floating IPv4 address to the MAC of any other machine that answers for it.
+
+    A query that fails adds its reason to situation.arp_errors.
+    """
     def query_arp(address: str) -> str:
-        try:
-            interface = machine.children.run(["ip", "-o", "-4", "address", "show", "to", address],
-                                             timeout=COMMAND_TIMEOUT).stdout.decode().split()[1:2]
-            output = machine.children.run([*ARPING, *interface, address], timeout=COMMAND_TIMEOUT,
-                                          accept=range(256)).stdout.decode("utf-8", "replace")
-        except errors.MailhaError:
-            return ""           # arping might not be installed
-        match = re.search(r"reply from \S+ +\[([0-9A-Fa-f:]+)\]", output)
-        return match[1].lower() if match else ""
+        with errors.recorded_in(situation.arp_errors):
+            return _query_arp(machine, address)
+        return ""
 
     local = [address for name, address in _floating_addresses(situation) if ":" not in address
              and situation.here in situation.status.places.get(name, ())
@@ -48,10 +46,31 @@ def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str
         return {address: mac for address, mac in zip(local, executor.map(query_arp, local)) if mac}
 
 
+def _query_arp(machine: Machine, address: str) -> str:
+    """Return the MAC of another machine that has a local address, or "". Raises errors.Failed."""
+    interface = machine.children.run(["ip", "-o", "-4", "address", "show", "to", address],
+                                     timeout=COMMAND_TIMEOUT).stdout.decode().split()[1:2]
+    if not interface:
+        return ""       # the address has just moved
+    command = [*ARPING, *interface, address]
+    result = machine.children.run(command, timeout=COMMAND_TIMEOUT, accept=(0, 1))
+    match = re.search(rb"reply from \S+ +\[([0-9A-Fa-f:]+)\]", result.stdout)
+    if result.code and not match:       # Debian's package "arping" has another program of that name
+        raise exit_error(command, result)
+    return match[1].decode().lower() if match else ""
+
+
 def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield findings about the floating addresses."""
     yield from _duplicates(situation)
     yield from _on_wrong_node(situation)
+    for reason in situation.arp_errors[:1]:
+        yield Finding(
+            catalog.ADDRESS_UNKNOWN, NOTE,
+            f"{situation.here} cannot ask whether another machine has a floating address: {reason}",
+            "Such a machine would take clients unnoticed.",
+            "install iputils-arping (RHEL and SUSE: iputils) on both nodes, if it is missing",
+            situation.here)
     for node, facts in situation.facts.items():
         for path, address in facts.boot_addresses.items():
             yield Finding(

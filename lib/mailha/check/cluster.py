@@ -33,6 +33,7 @@ class Situation:
     links: the output of corosync-cfgtool.
     corosync: the contents of corosync.conf.
     fencing: the verdict that the fencing-guard resource would give now on whether fencing works.
+    arp_errors: why foreign_owners may be incomplete.
     foreign_owners: for each floating address on this node, the MAC address of any other machine
         that also answers for it.
     tested_devices: the contents of the file mailha.pair.paths.TESTED_DEVICES.
@@ -52,6 +53,7 @@ class Situation:
     corosync: str = ""
     fencing: stonith.FencingVerdict = field(default_factory=lambda: stonith.FencingVerdict([]))
     foreign_owners: dict[str, str] = field(default_factory=dict)
+    arp_errors: list[str] = field(default_factory=list)
     tested_devices: str = ""
     power: Sequence[PowerReading] = ()
     ballot: QuorumVotes | None = None

@@ -59,7 +59,8 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     facts = Facts(name, machine.clock.wall()) if cib is None \
         else collect_quickly(machine, cib, name)
     facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
-    facts.waiting = local_mail.collect(machine)
+    with errors.recorded_in(facts.unknown):
+        facts.waiting = local_mail.collect(machine)
     products = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
     parts: list[Callable[[], None]] = [
         lambda: _add_versions(machine, products, facts),
@@ -69,7 +70,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
         lambda: facts.addresses.extend(sorted(machine.sockets.local_addresses())),
         lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
         lambda: facts.block_lists.extend(block_lists.find_lists_rejecting_all(machine)),
-        lambda: facts.dangers.extend(settings.collect(machine, cib, products)),
+        lambda: facts.dangers.extend(settings.collect(machine, cib, products, facts.unknown)),
         lambda: _add_logins(machine, cib, products, facts),
         lambda: facts.boot_cycle.extend(boot_order.cycle(machine)),
         lambda: facts.temporary_rules.extend(firewalld.temporary_rules(machine)),

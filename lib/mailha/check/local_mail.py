@@ -40,11 +40,12 @@ class WaitingMail:
 
 
 def collect(machine: Machine) -> WaitingMail | None:
-    """Return the oldest delayed message. The queue may change hands at any moment."""
-    waiting: list[WaitingMail] = []
-    with contextlib.suppress(errors.Failed, OSError):
-        waiting += _in_postfix(machine)
-        waiting += _in_exim(machine)
+    """Return the oldest delayed message. Raises errors.Failed or OSError."""
+    try:
+        waiting = list(_in_postfix(machine))
+    except (errors.Failed, OSError):
+        waiting = list(_in_postfix(machine))  # the queue may just have changed hands
+    waiting += _in_exim(machine)
     delayed = [mail for mail in waiting if mail.reason or mail.age > USUAL_WAIT]
     return max(delayed, key=lambda mail: mail.age) if delayed else None
 
@@ -66,7 +67,8 @@ def _in_exim(machine: Machine) -> Iterator[WaitingMail]:
     for queue in programs.EXIM.queues:
         if machine.files.exists(f"{os.path.dirname(queue)}/mailha-standby"):
             for path in glob.iglob(f"{machine.root}{queue}/**/*-D", recursive=True):
-                yield WaitingMail("mailha-exim", machine.clock.wall() - os.lstat(path).st_mtime)
+                with contextlib.suppress(FileNotFoundError):  # it has just been delivered
+                    yield WaitingMail("mailha-exim", machine.clock.wall() - os.lstat(path).st_mtime)
 
 
 def finding(node: str, mail: WaitingMail) -> Finding:

@@ -300,12 +300,21 @@ def facts_of(machine: Machine, node: str) -> Facts | str:
     return reason if node in machine.files.names(peers.PEERS) else ""
 
 
+def outside_cluster(machine: Machine, node: str) -> list[Finding]:
+    """Return the findings of a node on which Pacemaker is stopped, the most serious first."""
+    stopped = no_cluster(machine, node)
+    try:
+        return [*watchdog.find_disarmed_here(machine, node), stopped]
+    except (errors.MailhaError, OSError) as error:
+        return [replace(stopped, found=f"{stopped.found}; it is unknown whether the mail disk is "
+                                       f"mounted there without a watchdog: {error}")]
+
+
 def _without_cluster(machine: Machine, supplied: list[Facts]) -> SafetyReport:
     """Return the report for a node that has no cluster yet, or is currently outside it."""
     facts = local_facts(machine)
     all_facts = {facts.node: facts, **{peer.node: peer for peer in supplied}}
-    findings = [*watchdog.find_disarmed_here(machine, facts.node), no_cluster(machine, facts.node),
-                *nodes.differences(all_facts)]
+    findings = [*outside_cluster(machine, facts.node), *nodes.differences(all_facts)]
     if facts.sbd:
         findings += watchdog.find_unused_sbd(
             watchdog.stored_cib(machine), facts.node, facts.sbd,

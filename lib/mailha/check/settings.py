@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from mailha.cluster.cib import Cib
+from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
@@ -13,10 +14,18 @@ from mailha.products.product import Product
 from mailha.services.validation import START_FAILS
 
 
-def collect(machine: Machine, cib: Cib | None, products: Iterable[Product]) -> list[list[str]]:
-    """Return the dangerous settings on this node, each as [setting, damage, remedy]."""
-    return [[f"{product.name} has {setting}", damage, remedy] for product in products
-            for setting, damage, remedy in product.dangers(machine, cib)]
+def collect(machine: Machine, cib: Cib | None, products: Iterable[Product],
+            unknown: list[str]) -> list[list[str]]:
+    """Return the dangerous settings on this node, each as [setting, damage, remedy].
+
+    unknown: gets the reason for each product whose settings cannot be read.
+    """
+    dangers = []
+    for product in products:
+        with errors.recorded_in(unknown):
+            dangers += [[f"{product.name} has {setting}", damage, remedy]
+                        for setting, damage, remedy in product.dangers(machine, cib)]
+    return dangers
 
 
 def find_problems(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:

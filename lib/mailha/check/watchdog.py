@@ -291,17 +291,17 @@ def find_disarmed_here(machine: Machine, node: str) -> list[Finding]:
     """Return a finding if this node has the mail disk mounted, with no Pacemaker and no watchdog.
 
     This is _disarmed() as seen from the stopped node, which has only the CIB stored on its disk.
+    Raises errors.MailhaError or OSError if that cannot be determined.
     """
-    cib = stored_cib(machine)
-    if cib is None or not relies_on_sbd(cib, node) or not mail_servers(cib):
+    if not machine.files.exists(boot.STORED_CIB):
         return []
-    try:
-        if not is_diskless(cib) and sbd.is_running(machine):
-            return []
-        numbers = {disks.device_number(machine, disk.value("device")) for disk in local_disks(cib)}
-        holders = disks.mounts_of(machine, numbers - {""})
-    except errors.MailhaError:
+    cib = cibs.parse(machine.files.read(boot.STORED_CIB, 8 * cibs.MAX_SIZE))
+    if not relies_on_sbd(cib, node) or not mail_servers(cib):
         return []
+    if not is_diskless(cib) and sbd.is_running(machine):
+        return []
+    numbers = {disks.device_number(machine, disk.value("device")) for disk in local_disks(cib)}
+    holders = disks.mounts_of(machine, numbers - {""})
     return [Finding(catalog.WATCHDOG_DISARMED, CRITICAL,
                     f"the cluster is stopped on {node}, so the mail service is "
                     f"running there without a watchdog: {mount.mount_point} is mounted",

@@ -131,7 +131,8 @@ def _check_fencing(call: Call, machine: Machine) -> None:
     configuration = cib.read(machine, call.time_left() / 4)
     # One query for each node, one for the resources, and one for the state of the nodes.
     query_timeout = call.time_left() / (len(configuration.members()) + 2)
-    mirrors.update_constraint_and_attribute(machine, configuration, call.resource, call.node)
+    mirrors.update_constraint_and_attribute(machine, configuration, call.resource, call.node,
+                                            call.log.warning)
     manual_node = call.parameters["manual_node"]
     failed = pacemaker.status(machine, query_timeout).failed
     result = stonith.check_fencing(machine, configuration, call.node, call.resource, query_timeout,
@@ -199,7 +200,7 @@ def stop(call: Call, machine: Machine) -> None:
             raise errors.Failed(
                 f"{held_message}, and the next node would damage it",
                 remedy="stop the process that is using it; Pacemaker will fence this node")
-        mirrors.leave(machine, call.resource, call.node)
+        mirrors.leave(machine, call.resource, call.node, call.log.warning)
     warning = state_file.clear()
     if warning:
         call.log.warning(warning)

@@ -13,7 +13,7 @@ resync, and would trigger an alert at every failover.
 from __future__ import annotations
 
 import contextlib
-from typing import Iterator, Mapping, Sequence
+from typing import Callable, Iterator, Mapping, Sequence
 
 from mailha.cluster import cib, pacemaker
 from mailha.cluster.cib import Cib, all_resources
@@ -105,16 +105,16 @@ def _change_constraints(machine: Machine, verb: str, timeout: float, element: st
 # For the guard
 
 def update_constraint_and_attribute(machine: Machine, configuration: Cib, guard: str,
-                                    node: str) -> None:
+                                    node: str, warn: Callable[[str], None]) -> None:
     """Update the constraint and the attribute for the disks that are promoted after a guard.
 
     The guard's monitor calls this to cover two cases that DRBD's handler misses. If the peer's disk
     fails, the connection stays up, so DRBD does not call "fence-peer". If DRBD reconnects while the
     constraint is being added, it does not call "unfence-peer".
     """
-    with contextlib.suppress(errors.Failed):
+    with _logged(warn, "cannot record the state of DRBD in the cluster"):
         mirrors = _promoted_after_guard(machine, configuration, guard)
-        _add_missing_constraints(machine, configuration, mirrors, node)
+        _add_missing_constraints(machine, configuration, mirrors, node, warn)
         if mirrors:
             problem = next(filter(None, (drbd.describe_problem(machine, mirror)
                                          for mirror in mirrors.values())), "")
@@ -124,19 +124,28 @@ def update_constraint_and_attribute(machine: Machine, configuration: Cib, guard:
                 remove_constraint_if_in_sync(machine, name, GUARD_TIMEOUT)
 
 
-def leave(machine: Machine, guard: str, node: str) -> None:
+def leave(machine: Machine, guard: str, node: str, warn: Callable[[str], None]) -> None:
     """Add any missing constraint, and remove the attribute. The guard's stop action calls this.
 
     A constraint is missing if the peer's copy has become outdated since the last monitor.
     """
     if not machine.files.exists(drbd.PROGRESS):
         return
-    with contextlib.suppress(errors.Failed):
+    with _logged(warn, "cannot check whether DRBD's other copy is outdated"):
         configuration = cib.read(machine, GUARD_TIMEOUT)
         _add_missing_constraints(machine, configuration,
-                                 _promoted_after_guard(machine, configuration, guard), node)
+                                 _promoted_after_guard(machine, configuration, guard), node, warn)
     with contextlib.suppress(errors.Failed):
         _update_attribute(machine, guard, ["--delete"])
+
+
+@contextlib.contextmanager
+def _logged(warn: Callable[[str], None], subject: str) -> Iterator[None]:
+    """Only log an error: a failed monitor would stop the mail, and a failed stop would fence."""
+    try:
+        yield
+    except errors.Failed as error:
+        warn(f"{subject}: {error}")
 
 
 def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str
@@ -151,11 +160,11 @@ def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str
 
 def _add_missing_constraints(machine: Machine, configuration: Cib,
                              mirrors: Mapping[str, drbd.Mirror],
-                             node: str) -> None:
+                             node: str, warn: Callable[[str], None]) -> None:
     """Create the constraint for each resource whose only good copy is on this node."""
     for name, mirror in mirrors.items():
         if mirror.is_ahead and not node_with_newest_data(configuration, name):
-            with contextlib.suppress(errors.Failed), locked(machine, name):
+            with _logged(warn, f"cannot ban the outdated copy of '{name}'"), locked(machine, name):
                 # Check again under the lock. If a resync has just ended, "unfence-peer" has already
                 # run, and would not remove a constraint that is added now.
                 if drbd.status(machine, GUARD_TIMEOUT).get(name, mirror).is_ahead:

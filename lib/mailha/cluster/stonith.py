@@ -242,11 +242,16 @@ def _watchdog_only_warnings(machine: Machine, cib: Cib) -> list[errors.Degraded]
     Without a quorum device, SBD also resets the surviving node (sbd-cluster.c: "requires both nodes
     present"), unless the survivor is the tie breaker.
     """
+    if len(cib.members()) != 2:
+        return []
     try:
         quorum_settings = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC)))
-    except (OSError, errors.MailhaError):
-        return []
-    if len(cib.members()) != 2 or quorum_settings.device_votes:
+    except FileNotFoundError:
+        return []       # a remote node has no Corosync
+    except (OSError, errors.MailhaError) as error:
+        return [errors.Degraded(f"it is unknown whether a node can take over: {error}",
+                                remedy=f"repair {COROSYNC}")]
+    if quorum_settings.device_votes:
         return []
     tie_breakers = quorum_settings.tie_breakers({node.name: node.identifier
                                                  for node in cib.members()})

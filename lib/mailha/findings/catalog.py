@@ -133,6 +133,7 @@ NODE_BANNED = Kind("node-banned", OWN, effects.NO_EFFECT)
 ADDRESS_COMMAND = Kind("address-command", OWN, effects.MAY_NOT_SERVE)
 ADDRESS_API = Kind("address-api", OWN, effects.NO_EFFECT)
 ADDRESS_APART = Kind("address-apart", OWN, effects.NO_EFFECT)
+ADDRESS_UNKNOWN = Kind("address-unknown", OWN, effects.NO_EFFECT)
 ADDRESS_FOREIGN = Kind("address-foreign", OWN, effects.NO_EFFECT)
 ADDRESS_OLD = Kind("address-old", OWN, effects.NO_EFFECT)
 

@@ -227,10 +227,15 @@ class RoundTrip:
     def _explain_missing_message(self) -> Outcome:
         """Return why no test message has arrived."""
         queues = {}
+        unreadable: list[str] = []
         for instance in self._instances:
-            with contextlib.suppress(errors.Failed):
+            with errors.recorded_in(unreadable):
                 queues[instance.name] = postqueue.read(self._machine, instance)
         mail = next((mail for _, mail in self._queued_messages(queues)), None)
+        if mail is None and unreadable:
+            return self._outcome(
+                UNKNOWN, f"has not arrived, and the queue cannot be read ({unreadable[0]})"
+            )
         if mail is None:
             return self._outcome(WARNING, "is accepted but does not arrive")
         if mail.queue == "hold":

@@ -12,7 +12,7 @@ import os
 from typing import NamedTuple
 
 from mailha.alerts import records
-from mailha.check import disks, flow, safety, services, space, watch_settings, watchdog
+from mailha.check import disks, flow, safety, services, space, watch_settings
 from mailha.check.cluster import Situation
 from mailha.common import errors
 from mailha.findings import catalog
@@ -69,8 +69,7 @@ def read_view(machine: Machine) -> View | Finding:
     except errors.MailhaError as error:
         node = os.uname().nodename.partition(".")[0]
         if not safety.is_pacemaker_active(machine):
-            return next(iter(watchdog.find_disarmed_here(machine, node)),
-                        safety.no_cluster(machine, node))
+            return safety.outside_cluster(machine, node)[0]
         return Finding(catalog.NO_CLUSTER, CRITICAL,
                        f"Pacemaker is not responding on {node}: {error.reason}",
                        "This node is not monitoring the mail service, and cannot take over.",

@@ -7,6 +7,7 @@ from typing import Collection, Sequence
 
 from mailha.cluster.cib import Cib
 from mailha.common import errors
+from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.kopano import cfg, installed
@@ -82,7 +83,7 @@ class KopanoProduct(Product):
             output = machine.children.run(["postconf", "-h", "virtual_transport",
                                            "lmtp_reply_filter"],
                                           timeout=POSTCONF_TIMEOUT).stdout.decode()
-        except errors.Failed:
+        except ChildMissing:
             return []
         transport, _, replies = output.partition("\n")
         if not transport.startswith("lmtp:") or replies.strip():

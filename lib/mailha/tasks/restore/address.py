@@ -13,6 +13,7 @@ from mailha.common import errors
 from mailha.node import editing, routes
 from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed, local
+from mailha.pair.software import install_hint
 from mailha.services.contents import Contents
 from mailha.site import address_files, address_move, closed_ports
 from mailha.site.docker import engine
@@ -50,8 +51,14 @@ def choose(machine: Machine, saved: ExtractedBackup, new: str) -> list[str]:
 
 def require_unused(machine: Machine, site: Contents) -> None:
     """Raise errors.Failed if an address of the pair answers. add() also asks by ARP."""
+    node = local(machine)
     for ip in sorted(set(site.floating) - machine.sockets.local_addresses()):
-        if local(machine).succeeds(["ping", "-c", "1", "-W", "1", ip]):
+        if not node.has_program("ping"):
+            raise errors.Failed(
+                f"cannot test whether another machine has {ip}: ping is missing",
+                remedy=install_hint(node, "iputils-ping"),
+            )
+        if node.succeeds(["ping", "-c", "1", "-W", "1", ip]):
             raise errors.Failed(f"another machine has {ip}", remedy=_STILL_ALIVE)
 
 

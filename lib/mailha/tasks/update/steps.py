@@ -124,8 +124,13 @@ class RequireModules(Step):
         """Raise errors.Failed with the first problem."""
         try:
             problems = self.node.call(kernel_modules.boot_problems)
-        except CommandFailed:
-            return  # mailha 1.1 does not know the request
+        except CommandFailed as error:
+            if "not a valid request" in error.reason:
+                return  # mailha 1.1 does not know it
+            problems = {
+                f"its modules cannot be checked ({error.reason})": "correct that, or add "
+                f"--ignore {catalog.MODULE_MISSING.name}"
+            }
         for problem, remedy in problems.items():
             raise errors.Failed(
                 f"{self.node.name} was not rebooted: {problem} [{catalog.MODULE_MISSING.name}]",
