@@ -760,3 +760,9 @@ def test_validate_all_reports_only_misspelt_options(node: Node) -> None:
     answer = node.call("validate-all", level=10)
     assert answer.code == 0 and "ldap_pasword" in answer.log and "secret" not in answer.log
     assert "ignores the unknown option allowplaintxt; did you mean allowplaintext" in answer.log
+
+
+def test_second_resource_for_a_running_instance_is_refused(node: Node) -> None:
+    assert node.start().code == 0
+    answer = node.start(node.two, **node.one.parameters)
+    assert answer.code == 5 and "is running on this node with the same" in answer.reason

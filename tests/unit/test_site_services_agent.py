@@ -139,3 +139,18 @@ def test_stop_ignores_dependencies_while_pacemaker_stops(make, state):
     assert node.call("stop") == 0
     [stop] = [ran.argv for ran in node.machine.children.ran if "stop" in ran.argv]
     assert ("--job-mode=ignore-dependencies" in stop) == (state == "deactivating")
+
+
+def test_stop_fails_while_a_unit_survives(make, capfd):
+    node = make()
+    node.call("start")
+    for verb in ("stop", "kill"):
+        node.machine.children.answer(["systemctl", verb])
+    assert node.call("stop") == 1 and "even after SIGKILL" in capfd.readouterr().err
+
+
+def test_probe_reports_a_unit_that_can_reach_the_mail_disk(make):
+    node = make()
+    node.machine.systemd.start(WEB)
+    node.machine.files.put(f"{services_agent.mounts_agent.DIRECTORY}/mail_site_mounts", b"")
+    assert node.call("monitor") == 1

@@ -139,3 +139,16 @@ def test_backup_does_not_stop_services_that_could_not_start_again():
     result = site.pair.run(BACKUP)
     assert result.code == 125 and "/etc/a.pem" in result.err and not site.saved
     assert site.pair.run("backup -- true").code == 0
+
+
+def test_no_backup_is_made_of_a_service_that_has_not_stopped(monkeypatch):
+    monkeypatch.setattr(plan, "SERVING_TIMEOUT", 3)
+    site = Site()
+    site.pair.cluster.place = lambda: None
+    assert "did not stop within" in site.pair.run(BACKUP).err and not site.saved
+
+
+def test_no_backup_is_made_of_an_empty_mount_point():
+    site = Site()
+    site.pair.alice.unmount(site.pair.site.volumes[0].place)
+    assert "is not mounted" in site.pair.run(BACKUP).err and not site.saved

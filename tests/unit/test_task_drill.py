@@ -170,3 +170,14 @@ def test_drill_and_its_failover_are_known_after_its_node_has_died(pair):
     pair.cluster.leave(pair.bob)
     report = json.loads(pair.run("status --json", on="alice")[1])
     assert report["last_drill"]["time"] and "to bob" in report["last_failover"]["text"]
+
+
+def test_no_power_is_cut_after_a_failover_during_the_preparation(pair, monkeypatch):
+    def fail_over(sender):
+        pair.cluster.leave(pair.alice)
+        pair.cluster.join(pair.alice)
+
+    monkeypatch.setattr("mailha.tasks.drill.run.require_login", fail_over)
+    code, text = drill(pair)
+    assert code != 0 and "alice is no longer the active node" in text
+    assert pair.alice.boots == pair.bob.boots == 0 and pair.alice.is_up
