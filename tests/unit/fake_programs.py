@@ -258,6 +258,9 @@ class FakeProcesses:
     def find_using(self, device: str) -> List[Process]:
         return []
 
+    def paths_of(self, pid: int) -> Iterator[str]:
+        yield self.directory_of(pid)
+
     def directory_of(self, pid: int) -> str:
         running = self.table.get(pid)
         return running.program.directory if running else ""

@@ -31,7 +31,7 @@ def checked(node):
         f'<primitive id="{node.one.resource}" class="ocf" provider="mailha" type="cyrus">'
         f'<instance_attributes id="a">{pairs}</instance_attributes></primitive>'))
     cluster = cib.read(node.machine, 5.0)
-    facts = settings.collect(node.machine, cluster, [PRODUCT])
+    facts = settings.collect(node.machine, cluster, [PRODUCT], [])
     problems = next_start.collect(node.machine, cluster, [])
     return [*settings.find_problems({"alice": facts}),
             *next_start.find_problems(cluster, {"alice": problems})]

@@ -217,6 +217,28 @@ def test_stop_spares_other_programs_of_the_interpreter(node, program, is_recorde
     assert not node.machine.processes.find(PROGRAM)
 
 
+@pytest.mark.parametrize(
+    "cgroup, suffix, survives",
+    [
+        ("/system.slice/second.service", "2/data", True),
+        ("/system.slice/second.service", "/data", False),
+        ("/user.slice/session-1.scope", "2/data", False),
+    ],
+)
+def test_stop_spares_an_instance_with_its_own_unit_and_data(node, cgroup, suffix, survives):
+    assert node.call("start") == 0
+    node.machine.processes.run(Program(PROGRAM), cgroup)
+    node.machine.processes.paths_of = lambda pid: [node.declaration["data_dir"] + suffix]
+    assert node.call("stop") == 0
+    assert len(node.machine.processes.find(PROGRAM)) == survives
+
+
+def test_perl_script_is_identified_by_its_unit(node, tmp_path):
+    (tmp_path / "postgrey").write_text("#!/usr/bin/perl -T\n")
+    node.declaration["program"] = f"{tmp_path}/postgrey"
+    assert [node.call(action) for action in ("start", "monitor", "stop", "monitor")] == [0, 0, 0, 7]
+
+
 def trace(node, action):
     """Return the file and the name of each function of the library that an action calls."""
     calls = []
