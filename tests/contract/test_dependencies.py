@@ -22,7 +22,7 @@ OPTIONAL = {
         mariadbd mysql mysqld mariadb-upgrade sasldblistusers2 saslpasswd2""",
     "it is called only on a system that uses it": """
         dnf rpm zypper fail2ban-client locale-gen matchpathcon lvextend vgs pvresize multipathd
-        lvcreate xfs_growfs multipath iscsiadm udevadm sudo visudo cvtsudoers""",
+        lvchange lvcreate xfs_growfs multipath iscsiadm udevadm sudo visudo cvtsudoers""",
     "setup installs it, or its absence is reported": """
         drbdadm drbdsetup nft sbd sshd corosync-qnetd-certutil corosync-qnetd-tool crm""",
     "it only suggests an answer": "ipmitool",

@@ -383,6 +383,11 @@ def write_to_used_disk(pair):
     (medium.files / "invoices").write_text("2024")
 
 
+def add_foreign_resource(pair):
+    agent = {"class": "ocf", "provider": "heartbeat", "type": "apache"}
+    etree.SubElement(pair.cluster.cib.find("configuration/resources"), "primitive", agent, id="web")
+
+
 def offer_another_package(pair):
     pair.bob.apt.installed["pacemaker"], pair.bob.apt.offered["pacemaker"] = "1", "2"
 
@@ -404,6 +409,7 @@ def offer_another_package(pair):
         ("setup", switch_over, "bob is the active node"),
         ("setup --change", switch_over, "bob is the active node"),
         ("setup --undo", switch_over, "bob is the active node"),
+        ("setup --undo", add_foreign_resource, "cannot run 'web'"),
         (DRILL, switch_over, "from bob to alice"),
         (DRILL, take_out_bob, "might not recover"),
         ("backup --stop -- true", switch_over, "this node is the standby"),

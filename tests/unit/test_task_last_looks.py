@@ -28,7 +28,8 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import model
 from mailha.steps import corosync, drbd, runner
 from mailha.steps.watchdog_config import WatchdogConfig
-from mailha.tasks.setup import move, undo, watchdog
+from mailha.tasks import unit
+from mailha.tasks.setup import move, new_pair, undo, watchdog
 from mailha.tasks.setup.steps.adoption import MAIL
 from mailha.tasks.setup.steps.returning import ReturnDirectory
 
@@ -129,6 +130,10 @@ def test_file_system_does_not_outgrow_the_disk_of_the_standby():
     change.assert_stops(pair.run("grow --yes").err, "could not mount a larger file system")
 
 
+def drop_package(pair):
+    pair.bob.apt.installed["php8.2-imap"] = "8.2"
+
+
 def offer_kernel(pair):
     pair.bob.apt.installed["linux-image"], pair.bob.apt.offered["linux-image"] = "1", "2"
 
@@ -138,6 +143,7 @@ def offer_kernel(pair):
     [
         (with_larger_local_disks, "grow --yes", enlarge_disk_of_bob),
         (lambda: offering("postfix"), "update --yes", offer_kernel),
+        (lambda: offer_next_release(serving_pair()), "update --release --yes", drop_package),
     ],
 )
 def test_unit_does_no_more_than_was_confirmed(make, line, event):
@@ -165,6 +171,18 @@ def test_new_disk_that_has_been_mounted_is_not_erased():
     pair = replace_disk.with_dead_disk()
     change = Change(pair, "PrepareDisks on bob", mounting("bob", replace_disk.NEW))
     change.assert_stops(pair.run(replace_disk.REPLACE).err, "is in use")
+
+
+def test_disk_that_has_failed_after_the_confirmation_is_not_erased():
+    pair = replace_disk.with_dead_disk()
+    assert pair.run(replace_disk.REPLACE).code == 0
+    arguments = ["replace", "bob", f"--disk={replace_disk.NEW}"]
+    with pair.alice.process():  # the plan for an attached disk erases nothing
+        unit.start(pair.alice, arguments, lambda: None, ["wait for the copy"])
+    fake_drbd.detach(pair.bob)
+    before = valuables(pair)
+    assert "the plan is different" in pair.run(replace_disk.REPLACE).err
+    assert valuables(pair) == before
 
 
 def test_disk_that_was_filled_at_the_prompt_does_not_count_as_confirmed(monkeypatch):
@@ -202,6 +220,16 @@ def test_mail_directory_is_not_exchanged_under_a_running_server():
     pair.alice.functions["adoption.units_using"] = lambda machine, **_: {"/var/lib/rspamd": [MAIL]}
     assert "is not keeping" in pair.run("setup", stdin="\n" * 5 + "y\n").err
     assert not pair.alice.files.exists(f"/var/lib/rspamd{BACKUP_SUFFIX}")
+
+
+def test_setup_checks_the_machines_again_after_its_prompt(monkeypatch):
+    def wait_at_the_prompt(*arguments):
+        monkeypatch.setattr(questions.Questions, "is_unattended", False)
+        load_resources(pair)
+
+    pair = two_machines()
+    monkeypatch.setattr(new_pair.NewPairSetup, "_confirm_plan", wait_at_the_prompt)
+    assert "has resources from another cluster" in pair.run(SETUP).err and not pair.applied
 
 
 def test_setup_does_not_delete_a_new_cluster_configuration():
