@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
 from types import SimpleNamespace
@@ -50,6 +51,7 @@ def test_received_changes_are_on_the_disk_before_they_are_recorded(bob, memory, 
 
 def test_failed_sync_is_an_error(bob, monkeypatch):
     monkeypatch.setattr(safe_paths, "_LIBC", SimpleNamespace(syncfs=lambda descriptor: -1))
+    ctypes.set_errno(errno.EIO)  # an earlier test may have left ENOENT
     with pytest.raises(OSError):
         safe_paths.sync_to_disk(str(bob.root), ["/etc/hosts"])
 
