@@ -99,7 +99,7 @@ def test_one_lost_path_is_a_warning_and_refuses_no_switchover(lab, traffic):
         lab.cut_paths(node, [LAN])
     for node in lab.plan.nodes:
         lab.wait_for_paths(node, 1)
-    result = task(lab, "alice", "status", "--probe")
+    result = task(lab, "alice", "status", "--probe", "--all")
     assert result.returncode == 1
     assert all(f"{node} has lost a path to" in words(result) for node in lab.plan.nodes)
     standby = other(lab, active(lab))

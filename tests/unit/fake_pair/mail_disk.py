@@ -14,6 +14,7 @@ from mailha.tasks.setup.steps import data, returning, transfer
 
 run_unchanged("data.label_parents", "originals.with_mounts", "source_mounts.aliases")
 run_unchanged("disk_parents.close", "disk_parents.find", "returning.stop_monitoring")
+run_unchanged("returning.remove_barrier")
 
 
 @on("new")
