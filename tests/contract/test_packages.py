@@ -281,8 +281,9 @@ def test_package_scripts_do_not_control_services(machine: BareSandbox, deb: str,
             dpkg-deb --ctrl-tarfile $file | tar -xO --wildcards './p*'; done
         rpm -qp --scripts {" ".join(all_four(rpm).values())}""").stdout
     assert scripts.count("mailha removal") == 4
+    # The four Debian packages have the same postinst, and one RPM reloads.
     scripts, reloads = re.subn(r"systemctl (--system )?daemon-reload", "", scripts)
-    assert reloads == 2, "the order of the shutdown must apply without a reboot"
+    assert reloads == 5, "the order of the shutdown must apply without a reboot"
     assert not re.search(r"systemctl|deb-systemd|invoke-rc|update-rc|crm |pcs ", scripts)
 
 

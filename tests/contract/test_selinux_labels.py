@@ -68,7 +68,7 @@ def test_labels_survive_the_move_to_the_mail_disk(machines):
     bob.sh(f"mkdir {MOUNT_POINT}; mount /dev/san {MOUNT_POINT}; {SITE_MOUNTS} start")
     assert_labelled(bob, mail)
     assert_labelled(bob, ["", *mail], below=MOUNT_POINT)
-    bob.sh(f"umount /data/mail {MOUNT_POINT}")
+    bob.sh(f"{SITE_MOUNTS} stop; umount {MOUNT_POINT}")
     assert_labelled(bob, mail[:2])
 
     alice.sh(f"mount /dev/san {MOUNT_POINT}; {MOUNT_QUEUE}")

@@ -7,7 +7,7 @@ import itertools
 import json
 
 import pytest
-from fake_pair import interrupted, serving_pair
+from fake_pair import disks, interrupted, serving_pair
 from fake_pair.drbd import SYNC_TIME
 from fake_pair.machine import BOOT_TIME, KILLED
 
@@ -21,6 +21,23 @@ def with_larger_san_disk(device):
     volume = Volume(device, PLACE, ["/var/lib/redis", "/var/vmail"], "dovecot_disk")
     pair = serving_pair(volumes=[volume])
     pair.alice.disks[device].medium.size = 150 * G
+    return pair
+
+
+def with_larger_lun_below_a_volume():
+    pair = with_larger_san_disk("/dev/san/mail")
+    lun = disks.add_shared(pair, "/dev/pv-san")
+    lun.size = 150 * G
+    volume = pair.alice.disks["/dev/san/mail"].medium
+    volume.size = 100 * G
+    for machine in (pair.alice, pair.bob):
+        del machine.disks["/dev/san/mail"]
+        parents = [machine.disks["/dev/pv-san"]]
+        disks.add(machine, "/dev/san/mail", volume, kind="lvm", parents=parents)
+    # The metadata are on the LUN, so both nodes read the same.
+    on_alice = pair.alice.disks
+    group = disks.VolumeGroup(on_alice["/dev/pv-san"], 100 * G, [on_alice["/dev/san/mail"]])
+    pair.alice.volume_groups["san"] = pair.bob.volume_groups["san"] = group
     return pair
 
 
@@ -52,6 +69,12 @@ def test_shared_disk_grows_on_both_nodes(device):
     for pair in grown(lambda: with_larger_san_disk(device), "grow --yes", on="bob"):
         assert sizes(pair, device) == (150, 150, 150)
         assert pair.cluster.active == "alice"
+
+
+@pytest.mark.extended
+def test_shared_volume_grows_on_both_nodes():
+    for pair in grown(with_larger_lun_below_a_volume, "grow --yes"):
+        assert sizes(pair, "/dev/san/mail") == (150, 150, 150)
 
 
 @pytest.mark.extended

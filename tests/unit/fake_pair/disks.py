@@ -388,3 +388,9 @@ def extend_volume(machine, command):
         return failure(5, "Insufficient free space, or no change of size")
     volume.size = volume.medium.size = size
     return 0
+
+
+@program("lvchange", "--refresh")
+def refresh_volume(machine, command):
+    volume = machine.disks[command.arguments[-1]]
+    volume.size = volume.medium.size
