@@ -24,10 +24,9 @@ SLOWER = 5
 
 
 @contextlib.contextmanager
-def single_server():
+def single_server(provision=dovecot_site.package_defaults):
     """Start two machines with a volume group each, and the site on alice."""
-    with machines("kd", dovecot_site.package_defaults, disks={"mail": 256}, layers=(DOVECOT,),
-                  kind=Kernels) as lab:
+    with machines("kd", provision, disks={"mail": 256}, layers=(DOVECOT,), kind=Kernels) as lab:
         lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
         for node in lab.plan.nodes:
             # Half of the disk stays free for the tests of `mailha grow`.
@@ -37,9 +36,9 @@ def single_server():
         yield lab
 
 
-def set_up(lab):
+def set_up(lab, *answers):
     """Make the pair, with a logical volume of each node below DRBD."""
-    result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", disk="drbd")
+    result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", *answers, disk="drbd")
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
     assert "DRBD suspends all writes for 120 s" in words(result)
     disable_throttling(lab)

@@ -58,10 +58,14 @@ CORE_FILE = "/etc/lab-core"
 """Names the core of the host that runs a machine. Its kernel and its processes take turns at each
 page fault and system call. On one core, they need not wake each other across cores."""
 
+PREPARATION = "/etc/lab-prepare"
+"""An optional script for slow work. The node runs it once, before its files go to the machine."""
+
 INIT = rf"""#!/bin/sh
 set -eu
 me=$(hostname)
 if [ ! -e /var/lib/copied ]; then
+    [ ! -e {PREPARATION} ] || sh -eu {PREPARATION}
     # The machine starts with a copy of the node's file system.
     mount --bind / /mnt
     mount -t tmpfs none /mnt{KERNEL}

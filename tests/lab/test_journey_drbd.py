@@ -9,7 +9,7 @@ import pytest
 
 import dead_disks
 import runbooks
-from bare_machines import wait_for_end_of_fencing
+from bare_machines import drill, wait_for_end_of_fencing
 from dovecot_site import PASSWORD
 from drbd_pair import (USER, VOLUME, file_system, set_up, shows, single_server,
                        slow_down_operations, volumes)
@@ -77,6 +77,19 @@ def test_switchover_needs_the_second_copy(lab, node, traffic):
     result = task(lab, node, "switchover", "--yes")
     assert result.returncode == 0 and active(lab) == standby
     assert "DRBD: both copies are up to date" in result.stdout
+
+
+def test_maintenance_ends_with_both_copies(lab, node, traffic):
+    succeed(lab, node, "maintenance", "on", "--yes")
+    traffic.flows("on one copy")
+    assert active(lab) == other(lab, node) and not sh(lab, node, "drbdsetup show")
+    succeed(lab, node, "maintenance", "off", "--yes")
+    assert f"{node} can take over" in words(task(lab, wait_for_both_copies(lab), "status"))
+
+
+def test_drill_loses_no_message(lab, node, traffic):
+    drill(lab, "bert@town.example", PASSWORD, node=other(lab, node))
+    assert active(lab) == other(lab, node)
 
 
 def test_grow_adds_a_size_on_both_nodes_while_mail_runs(lab, node, traffic):
@@ -157,7 +170,6 @@ def test_dead_disk_is_replaced(lab, traffic, stage):
 
 
 def test_update_reboots_both_nodes(lab, node, traffic):
-    assert "not tested with DRBD" in task(lab, node, "update", "--release", "--yes").stderr
     before = boots(lab)
     add_repository(lab)
     publish(lab, "corosync")

@@ -7,7 +7,7 @@ import os
 import time
 
 import pytest
-from fake_pair import interrupted, serving_pair
+from fake_pair import drbd, interrupted, serving_pair
 from fake_pair.interruptions import kill
 from fake_pair.releases import NEW_UNIT, offer_next_release
 
@@ -240,10 +240,41 @@ def test_unsafe_offer_is_refused(package, installed, offered, text):
     assert_refused(pair, text)
 
 
-def test_pair_with_drbd_is_referred_to_the_runbook():
+def half_upgraded_with_drbd():
     pair = offer_next_release(serving_pair(mirror="mail"))
-    assert_refused(pair, "not tested with DRBD")
-    assert "'A new release or distribution'" in run(pair, "alice", 1)
+    assert "only one copy of new mail" in run(pair, "alice", 0)
+    return pair
+
+
+def test_pair_with_drbd_is_upgraded_and_ends_with_two_copies():
+    pair = half_upgraded_with_drbd()
+
+    def outdate(kind, text):
+        if text == "before Reboot on alice":
+            pair.alice.drbd.disk = "Inconsistent"
+
+    pair.at_moment = outdate
+    run(pair, "bob", 0)
+    assert_upgraded(pair)
+    assert "WaitForResync" in pair.applied and pair.alice.drbd.disk == "UpToDate"
+
+
+def disconnect(machine):
+    machine.drbd.is_up = False
+
+
+@pytest.mark.parametrize(
+    "step, fault, reason, active",
+    [
+        ("LeaveOldRelease", disconnect, "not both up to date", "alice"),
+        ("TakeOut", drbd.detach, "alice must stay in service", "bob"),
+    ],
+)
+def test_bad_copy_on_the_upgraded_node_does_not_stop_the_mail(step, fault, reason, active):
+    pair = half_upgraded_with_drbd()
+    pair.at_moment = lambda kind, text: text == f"before {step} on bob" and fault(pair.bob)
+    assert reason in run(pair, "bob", 1)
+    assert pair.cluster.active == active and not pair.cluster.standby
 
 
 def test_make_install_is_accepted_and_a_virtual_environment_is_not():

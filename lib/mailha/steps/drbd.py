@@ -14,7 +14,7 @@ from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.drbd import Mirror, parse
-from mailha.pair.node import NO_SUCH_PROGRAM, Node
+from mailha.pair.node import NO_SUCH_PROGRAM, TIMEOUT, Node
 from mailha.pair.paths import DIRECTORY, MARKER, MIRRORED
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
@@ -24,6 +24,7 @@ from mailha.site.model import backing_disks
 from mailha.steps import blocks
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.state import Uncommitted
+from mailha.steps.step import Step
 
 NAME = "mail"
 FILE = f"/etc/drbd.d/{NAME}.res"
@@ -371,3 +372,37 @@ class WaitForMirror(Uncommitted):
                 f"the mirrored disk is not up to date ({why_behind(self.node)})",
                 remedy=f"see 'drbdadm status {NAME}'",
             )
+
+
+class WaitForCopy(Step):
+    """Wait until DRBD has filled the disks of the node `name` from those of `source`."""
+
+    title = "wait until DRBD has copied the whole disk; no failover is possible until then"
+
+    def __init__(self, source: Node, name: str, resource: str = NAME) -> None:
+        super().__init__(source)
+        self._name = name
+        self._resource = resource
+
+    def done(self) -> bool:
+        """Return True if both copies are up to date."""
+        return not self.progress()
+
+    def progress(self) -> str:
+        """Return how much DRBD has copied, or why it copies nothing."""
+        mirror = status(self.node, self._resource)
+        return mirror.why_behind if mirror else f"it has stopped on {self.node.name}"
+
+    def apply(self) -> None:
+        """Wait while the copy makes progress."""
+
+        def is_copying() -> bool:
+            return self.progress().endswith("copied")
+
+        while not self.done():
+            if not wait_until(CONNECT_TIMEOUT, lambda: is_copying() or self.done()):
+                raise errors.Failed(
+                    f"DRBD is not copying the disk to {self._name}: {self.progress()}",
+                    remedy=f"see 'dmesg' there, and check that the firewall allows TCP {PORT}",
+                )
+            wait_until(TIMEOUT, lambda: not is_copying())

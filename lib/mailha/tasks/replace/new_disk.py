@@ -23,7 +23,7 @@ from mailha.site.model import Pair, Site
 from mailha.status.gather import View
 from mailha.steps import disk, drbd
 from mailha.steps.step import Step
-from mailha.tasks.replace.steps import WaitForCopy, backing_sizes, erase_for_copy
+from mailha.tasks.replace.steps import backing_sizes, erase_for_copy
 
 MANUAL_REMEDY = "follow the runbook 'Replacing a disk' in /usr/share/doc/mailha/docs/runbooks.md"
 
@@ -184,7 +184,7 @@ def _new_resource(pair: Pair, node: Node, new_disks: Sequence[NewDisk]) -> str:
 def steps(pair: Pair, new_disks: Sequence[NewDisk]) -> list[Step]:
     """Return the steps that bring the disks into the mirror."""
     result: list[Step] = [PrepareDisks(pair, new_disks)] if new_disks else []
-    return [*result, AttachDisks(pair), WaitForCopy(pair.active, pair.standby.name)]
+    return [*result, AttachDisks(pair), drbd.WaitForCopy(pair.active, pair.standby.name)]
 
 
 class PrepareDisks(Step):

@@ -62,7 +62,6 @@ from mailha.tasks.replace.steps import (
     RequireConfiguration,
     RevokeSecrets,
     VerifyNewFencing,
-    WaitForCopy,
     WaitForNode,
     backing_sizes,
     require_spare_disk,
@@ -442,7 +441,7 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
 
 def final_waits(machine: Machine, site: Site, node: str) -> list[Step]:
     """Return the steps that remain when the new node is in service, and RECORD is gone."""
-    result: list[Step] = [WaitForCopy(local(machine), node)] if site.mirror else []
+    result: list[Step] = [drbd.WaitForCopy(local(machine), node)] if site.mirror else []
     return [*result, WaitForSync(machine, site.sync)]
 
 

@@ -14,7 +14,7 @@ from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.copying import rsync
 from mailha.pair.keys import COMMENT, remove_keys, revoke
-from mailha.pair.node import TIMEOUT, Node
+from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY, TESTED_DEVICES
 from mailha.pair.waiting import wait_until
 from mailha.site import devices
@@ -367,37 +367,3 @@ class FinishReplacement(Step):
         self.node.remove(RECORD)
         self.node.run(["sync", DIRECTORY])
         remove_keys(self._pair.nodes)
-
-
-class WaitForCopy(Step):
-    """Wait until DRBD has filled the disks of the node `name` from those of `source`."""
-
-    title = "wait until DRBD has copied the whole disk; no failover is possible until then"
-
-    def __init__(self, source: Node, name: str) -> None:
-        super().__init__(source)
-        self._name = name
-
-    def done(self) -> bool:
-        """Return True if both copies are up to date."""
-        mirror = drbd.status(self.node)
-        return mirror is not None and not mirror.why_behind
-
-    def progress(self) -> str:
-        """Return how much DRBD has copied."""
-        return drbd.why_behind(self.node)
-
-    def apply(self) -> None:
-        """Wait while the copy makes progress."""
-
-        def is_copying() -> bool:
-            return drbd.why_behind(self.node).endswith("copied")
-
-        while not self.done():
-            if not wait_until(drbd.CONNECT_TIMEOUT, lambda: is_copying() or self.done()):
-                reason = drbd.why_behind(self.node) or f"it has stopped on {self.node.name}"
-                raise errors.Failed(
-                    f"DRBD is not copying the disk to {self._name}: {reason}",
-                    remedy=f"see 'dmesg' there, and check that the firewall allows TCP {drbd.PORT}",
-                )
-            wait_until(TIMEOUT, lambda: not is_copying())

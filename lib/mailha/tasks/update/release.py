@@ -72,6 +72,8 @@ def _introduce(terminal: Terminal, planned: ReleasePlan) -> None:
     name, offer = planned.upgraded.name, planned.upgraded.offer
     text = _INTRODUCTIONS[planned.stage]
     terminal.say(text.format(first=planned.first.name, second=planned.second.name))
+    if planned.site.mirror:
+        terminal.say(f"Until {name} is back, DRBD has only one copy of new mail.")
     for verb, packages in ("removes", offer.removed), ("keeps back", offer.kept_back):
         if packages:
             terminal.say(f"apt {verb} on {name}: {' '.join(sorted(packages))}")
@@ -169,3 +171,5 @@ def _upgrade_node(
         yield steps.RequireModules(node)
     yield steps.Reboot(machine, planned.view.service, node, name)
     yield SetService(machine, name, in_service=True)
+    if planned.site.mirror:
+        yield release_steps.WaitForResync(local(machine), name, planned.site.mirror)

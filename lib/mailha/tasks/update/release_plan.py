@@ -86,12 +86,6 @@ def make(machine: Machine, view: View, other: Node) -> ReleasePlan:
         return Member(name, node, upgrades.offer(node, is_full=True))
 
     pinned = update_labels.pinned_node(cib)
-    if site.mirror and not pinned:  # an upgrade that an older mailha has begun must go on
-        raise errors.Failed(
-            "this command is not tested with DRBD, which gets a new kernel module with the release",
-            remedy="upgrade one node at a time: see 'A new release or distribution' in "
-            "/usr/share/doc/mailha/docs/runbooks.md",
-        )
     active = read_member(pinned or roles.require_active(view))
     standby = read_member(roles.other_node(view, active.name))
     (current, offered), (on_standby, _) = _releases(active), _releases(standby)

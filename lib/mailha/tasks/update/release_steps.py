@@ -18,7 +18,7 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, flush_request
 from mailha.site import messages, model
 from mailha.status import remote
-from mailha.steps import apt, retiring, transitions, units
+from mailha.steps import apt, drbd, retiring, transitions, units
 from mailha.steps.placement import MailPlacement
 from mailha.steps.roles import ClusterStep
 from mailha.steps.switchover import CONFIG_SYNC
@@ -97,6 +97,12 @@ class GuardNewUnits(ReleaseStep):
         return " ".join(unit.name for unit in listed.units[len(self._site.contents.units) :])
 
 
+class WaitForResync(drbd.WaitForCopy):
+    """Show that DRBD works with the new kernel, and end the time with only one copy."""
+
+    title = "wait until both copies of DRBD are up to date"
+
+
 class DumpMariadb(ReleaseStep):
     """Save MariaDB's data in a form that the old release can read."""
 
@@ -167,7 +173,7 @@ class RecordUsers(ReleaseStep):
 
 
 class LeaveOldRelease(ReleaseStep):
-    """Stop the site, and pin it to the new release unless MariaDB would need a crash recovery."""
+    """Stop the site, and pin it to the new release if the data are fit to start there."""
 
     title = "stop the site cleanly on {second}, and move it to {first}; the way back ends"
 
@@ -181,9 +187,20 @@ class LeaveOldRelease(ReleaseStep):
             transitions.wait_for(self.node, self._members)
             if self._planned.converts_mariadb:
                 self._require_clean_shutdown()
+            if self._site.mirror:
+                self._require_both_copies()
             self._pin(self._first.name)
         finally:
             self._cluster.delete("rsc_location", STOP)
+
+    def _require_both_copies(self) -> None:
+        """With an outdated copy on the pinned node, the site could start on neither."""
+        mirror = drbd.status(self._second.node, self._site.mirror)
+        if reason := (mirror.why_behind if mirror else "DRBD has stopped"):
+            raise errors.Failed(
+                f"DRBD's copies are not both up to date: {reason}",
+                remedy=f"see 'drbdadm status {self._site.mirror}'",
+            )
 
     def _require_clean_shutdown(self) -> None:
         query = ["journalctl", "--lines=1", "--output=cat", "--output-fields=MESSAGE_ID", "_PID=1"]

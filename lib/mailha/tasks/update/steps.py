@@ -11,6 +11,7 @@ from mailha.cluster.cib import all_resources
 from mailha.cluster.update_labels import PAUSE_REASON, standby_attribute_id
 from mailha.common import errors
 from mailha.findings import catalog
+from mailha.node import drbd
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
@@ -18,7 +19,7 @@ from mailha.pair.waiting import wait_until
 from mailha.site import kernel_modules
 from mailha.site.service import MailService
 from mailha.steps import transitions
-from mailha.steps.roles import ClusterStep, SetService
+from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.steps.switchover import CONFIG_SYNC
 from mailha.sync.settings import SyncPlaces
@@ -88,8 +89,22 @@ class TakeOut(SetService):
     def apply(self) -> None:
         """Set the attribute, and wait for Pacemaker. Raises errors.Failed after a failover."""
         _require_mail_elsewhere(self._cluster, self._service, self.name)
+        self._require_other_copy()
         self._cluster.set_standby(self.name, standby_attribute_id(self.name))
         transitions.wait_for_node(self.node, self.name)
+
+    def _require_other_copy(self) -> None:
+        """An active node whose disk has died serves the mail from the standby's disk."""
+        resources = all_resources(self._cluster.configuration())
+        if not any(resource.agent == mirrors.AGENT for resource in resources):
+            return
+        for name, mirror in drbd.status(self._machine, QUERY_TIMEOUT).items():
+            on_primary = mirror.own if mirror.is_primary else mirror.peer
+            if set(on_primary) - {drbd.UP_TO_DATE}:
+                raise errors.Failed(
+                    f"{self.name} must stay in service, because it has the only good copy of DRBD",
+                    remedy=f"see 'drbdadm status {name}' and 'mailha status'",
+                )
 
 
 def _require_mail_elsewhere(cluster: Cluster, service: MailService, name: str) -> None:
