@@ -20,13 +20,13 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.dumps import kind_of
 from mailha.services.contents import Contents, SiteUnit
-from mailha.site import backup
+from mailha.site.backup import layout
 from mailha.tasks.restore import databases, record
 
 verb, name = sys.argv[1:]
 if verb == "dump":
     site = Contents("mail", units=[SiteUnit(name + ".service", "services", True)])
-    [dump] = backup.databases(Machine(), [], site)
+    [dump] = layout.databases(Machine(), [], site)
     variables = dict(os.environ, HOME="/root", file=dump.file, instance=name.partition("@")[2])
     sys.exit(subprocess.run(["sh", "-euc", dump.script], env=variables).returncode)
 restore = record.Restore(Machine())

@@ -22,7 +22,8 @@ from mailha.cluster import cib as cib_model
 from mailha.cluster.constraints import started_after
 from mailha.pair.cluster import MODIFY
 from mailha.services.contents import Contents
-from mailha.site import addresses, backup, model, render, service
+from mailha.site import addresses, model, render, service
+from mailha.site.backup import layout
 from mailha.site.patch import SCHEMAS, Patch, validate
 from mailha.steps import drbd
 from mailha.steps.corosync import CommonNetwork, NetworkCard
@@ -265,12 +266,12 @@ def require_ban_to_stop_only_services(machine, cib):
 
     parsed = cib_model.parse(cib.encode())
     server = service.find(parsed).server
-    services = backup.resources(parsed, server).services
+    services = layout.resources(parsed, server).services
     following = {resource.identifier for resource in cib_model.all_resources(parsed)
                  if resource.agent in (model.SYNC, model.STORAGE)}
     stop = modified(running(machine, cib), "--allow-create --scope constraints",
-                    backup.ban(services, time.time() + 3600))
-    start = modified(stop.after, "", backup.ban_end(time.time() - 1))
+                    layout.ban(services, time.time() + 3600))
+    start = modified(stop.after, "", layout.ban_end(time.time() - 1))
     for plan, action in ((stop, "stop"), (start, "start")):
         assert {change for change in plan.changed() if change.split()[0] not in following} \
             == {f"{name} {action}" for name in services}

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """What setup plans for BlueMind's units, directories and files, and copies to the standby."""
 
-from mailha.site import backup
+from mailha.site.backup import layout
 from mailha.steps import configuration
 
 BACKUPS, SCRIPT = "/var/backups/bluemind", "/etc/init.d/bm-iptables"
@@ -28,7 +28,7 @@ def test_firewall_backups_markers_and_unknown_units_follow_the_mail(machines):
     configuration.CopyConfiguration(pair.standby, pair).apply()
     assert bob.read(SCRIPT) == alice.read(SCRIPT)
     assert bob.sh("cd /etc/bm; echo *.disabled") == "bm-core.disabled bm-eas.disabled"
-    assert [dump.name for dump in backup.databases(alice.machine, [], site)] == ["bm-postgresql"]
+    assert [dump.name for dump in layout.databases(alice.machine, [], site)] == ["bm-postgresql"]
 
 
 def test_queue_for_the_backup_of_bluemind_5_follows_the_mail(machines):

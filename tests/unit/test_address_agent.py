@@ -17,7 +17,7 @@ from mailha.node import cgroups
 from mailha.pair.cluster import Cluster
 from mailha.products.product import Primitive
 from mailha.prove import agent_traits
-from mailha.site import backup
+from mailha.site.backup import layout
 from mailha.site.address_agent import AGENT
 from mailha.site.address_move import AddressMove, output_file
 from mailha.site.patch import Patch
@@ -127,7 +127,7 @@ def test_agents_whose_stop_needs_the_api_are_named():
 
 def test_backup_stops_no_agent_that_moves_an_address():
     with pair_with(map(cloud, [*ADDRESS_MOVERS, "apache"])).nodes() as (alice, _):
-        stopped = backup.resources(Cluster(alice).configuration(), "dovecot_imapd").services
+        stopped = layout.resources(Cluster(alice).configuration(), "dovecot_imapd").services
     assert "apache" in stopped and not set(stopped) & set(ADDRESS_MOVERS)
 
 

@@ -20,7 +20,8 @@ from mailha.common import errors
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents, SiteUnit
-from mailha.site import backup, history, render
+from mailha.site import history, render
+from mailha.site.backup import layout
 from mailha.status.gather import View
 from mailha.tasks import roles
 from mailha.tasks.backup import plan as operation
@@ -32,7 +33,7 @@ ORDER = '<rsc_order id="o" first="database" then="imapd"/>'
 
 
 def resources(members, constraints=""):
-    return backup.resources(cib.parse(configuration(resources=members, constraints=constraints)),
+    return layout.resources(cib.parse(configuration(resources=members, constraints=constraints)),
                             "imapd")
 
 
@@ -43,7 +44,7 @@ def names(members):
 def test_stop_leaves_disks_address_and_jobs_of_a_pair_running():
     root = render.new_pair(sample_sites.site("dovecot", "mail"), old=False).root
     root.append(etree.fromstring(f"<nodes>{NODES}</nodes>"))
-    pair = backup.resources(cib.parse(etree.tostring(root)), "dovecot_imapd")
+    pair = layout.resources(cib.parse(etree.tostring(root)), "dovecot_imapd")
     assert set(pair.services) == {"dovecot_site_services", "dovecot_imapd", "mysqld", "postfix"}
     assert names(pair.disks) == ["dovecot0_disk", "dovecot1_disk", "dovecot_site_mounts"]
     assert pair.jobs == ["dovecot_site_jobs"]
@@ -54,10 +55,10 @@ def test_database_group_is_covered_while_on_the_same_node():
     assert (names(both.disks), both.services) == (["db", "lib"], ["sql", "imapd"])
     together, apart = (status(others=f'<resource id="db"><node name="{node}"/></resource>')
                        for node in ("bob", "alice"))
-    assert backup.node_with_disks(together, both.disks) == "bob"
+    assert layout.node_with_disks(together, both.disks) == "bob"
     with pytest.raises(errors.Failed,
                        match="no node has all mail disks.*'db' on alice, 'lib' on bob"):
-        backup.node_with_disks(apart, both.disks)
+        layout.node_with_disks(apart, both.disks)
 
 
 def test_dependency_of_a_disk_is_not_stopped():
@@ -79,9 +80,9 @@ def test_each_path_is_listed_once_at_its_usual_location(tmp_path):
         (tmp_path / path).mkdir(parents=True)
     site = Contents(files=["/etc/postfix/", "/opt/filter/", "/opt/gone", "/var/vmail/plugin"])
     points = {"/disk": "", "/whole": "", "/var/vmail": "/disk/var/vmail"}
-    assert backup.paths(Machine(str(tmp_path)), [], site, points) == [
+    assert layout.paths(Machine(str(tmp_path)), [], site, points) == [
         "/disk/queue", "/disk/var/lib", "/var/vmail", "/whole", "/etc", "/opt/filter",
-        backup.DIRECTORY]
+        layout.DIRECTORY]
 
 
 @pytest.mark.parametrize("running, site, members, files", [
@@ -95,14 +96,14 @@ def test_the_databases_of_the_site_are_dumped(running, site, members, files):
     machine = FakeMachine()
     machine.children.answer(["systemctl", "list-units"], stdout="".join(
         f"{name}.service loaded active running\n" for name in running.split()).encode())
-    databases = backup.databases(machine, resources(members, ORDER).members, site)
+    databases = layout.databases(machine, resources(members, ORDER).members, site)
     assert [os.path.basename(database.file) for database in databases] == files
 
 
 @pytest.mark.parametrize("seconds, check, words", [
     (60, "stopped", "is stopped for a backup"), (-60, "not-running", "is not running on any node")])
 def test_check_reports_a_backup_as_the_cause_until_its_ban_ends(seconds, check, words):
-    ban = backup.ban(["imapd"], time.time() + seconds)
+    ban = layout.ban(["imapd"], time.time() + seconds)
     assert words in findings_of(situation(constraints=ban, seen=status(active="")))[check].found
 
 
@@ -143,13 +144,13 @@ def test_impossible_backup_fails_before_any_change(on_bob, seen, arguments, code
 def test_misspelt_database_is_refused_but_a_removed_one_is_not(name, is_refused):
     machine, warnings = FakeMachine(), []
     machine.children.answer(["systemctl", "list-units"], stdout=b"mariadb.service loaded\n")
-    databases = backup.databases(machine, [], Contents())
-    assert backup.without(databases, ["mariadb"], warnings.append) == warnings == []
+    databases = layout.databases(machine, [], Contents())
+    assert layout.without(databases, ["mariadb"], warnings.append) == warnings == []
     if is_refused:
         with pytest.raises(errors.Failed, match="no database 'mariabd'.*are: mariadb"):
-            backup.without(databases, [name], warnings.append)
+            layout.without(databases, [name], warnings.append)
     else:
-        assert backup.without(databases, [name], warnings.append) == databases
+        assert layout.without(databases, [name], warnings.append) == databases
         assert name in warnings[0]
 
 
@@ -181,7 +182,7 @@ def test_ban_is_renewed_and_its_expiry_fails_the_backup(monkeypatch, pause, word
     else:
         running._stop_services()
         last = [ran.argv for ran in machine.children.ran if "--modify" in ran.argv][-1]
-        assert last[-1] > backup.ban_end(machine.clock.wall()
+        assert last[-1] > layout.ban_end(machine.clock.wall()
                                          + operation.BAN_DURATION - operation.BAN_RENEWAL_INTERVAL)
 
 

@@ -17,9 +17,10 @@ from test_cli_check import node, proof_result  # noqa: F401
 from test_cli_status import ALL_CLEAR, pair  # noqa: F401
 
 from mailha.common import errors
-from mailha.site import backup_programs, history, watch_settings
-from mailha.site.backup import DIRECTORY
-from mailha.site.backup_target import MIN_WRITTEN, TargetCheck
+from mailha.site import history, watch_settings
+from mailha.site.backup import programs
+from mailha.site.backup.layout import DIRECTORY
+from mailha.site.backup.target import MIN_WRITTEN, TargetCheck
 from mailha.tasks.backup import plan as operation
 from mailha.tasks.description import Description
 
@@ -28,7 +29,7 @@ def target_check(command, warnings, machine=None, disk="/srv"):
     machine = machine or FakeMachine()
     for point in (disk, "/srv/nas"):
         machine.mount(point)
-    calls = backup_programs.parse(shlex.split(command), {"PLACE": "/srv"}, "/usr")
+    calls = programs.parse(shlex.split(command), {"PLACE": "/srv"}, "/usr")
     return TargetCheck(machine, [disk], [disk, "/etc", "/usr/local", DIRECTORY], calls,
                        warnings.append)
 

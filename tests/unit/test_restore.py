@@ -20,7 +20,7 @@ from mailha.node import packages
 from mailha.node.machine import Machine
 from mailha.pair.node import shell
 from mailha.services import release
-from mailha.site.backup import DIRECTORY
+from mailha.site.backup.layout import DIRECTORY
 from mailha.steps import runner
 from mailha.steps import sudo_rules
 from mailha.tasks import description

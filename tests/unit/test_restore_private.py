@@ -13,7 +13,7 @@ from test_restore import describe, fill, saved, verify  # noqa: F401
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.backup import DIRECTORY
+from mailha.site.backup.layout import DIRECTORY
 from mailha.steps import skeleton
 from mailha.tasks.restore.extracted import ExtractedBackup
 

@@ -16,7 +16,7 @@ from mailha.check.next_start import StartProblem
 from mailha.node import firewall
 from mailha.node.commands import ChildResult
 from mailha.site import history
-from mailha.site.backup import DIRECTORY, UNIT
+from mailha.site.backup.layout import DIRECTORY, UNIT
 from mailha.tasks.backup import plan
 
 BACKUP = "backup --stop --yes -- true"

@@ -21,7 +21,7 @@ from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, Finding
 from mailha.products.catalog import in_cluster, mail_servers
-from mailha.site import backup
+from mailha.site.backup import layout
 
 FATAL_EXIT_CODE = "6"
 """The exit code after which Pacemaker no longer starts a resource on any node."""
@@ -35,12 +35,12 @@ def explain(situation: Situation, resource: Resource) -> Finding:
     dependencies = constraints.needed_by(situation.cib, [name])
     needed = [resource, *(candidate for candidate in all_resources(situation.cib)
                           if candidate.identifier in dependencies - {name})]
-    if backup.banned(situation.cib, time.time()).intersection(dependencies):
+    if layout.banned(situation.cib, time.time()).intersection(dependencies):
         return Finding(catalog.STOPPED, NOTE,
                        f"'{name}' is stopped for a backup", "Users get no mail.",
                        "wait for the backup to finish, or abort it with "
-                       f"'systemctl stop {backup.UNIT}' on its node")
-    if situation.cib.by_id(backup.RESTORE_BAN) is not None:
+                       f"'systemctl stop {layout.UNIT}' on its node")
+    if situation.cib.by_id(layout.RESTORE_BAN) is not None:
         return Finding(catalog.STOPPED, NOTE,
                        f"'{name}' is stopped for a restore", "Users get no mail.",
                        "on the node with the mail disk, 'mailha restore' continues it, and "

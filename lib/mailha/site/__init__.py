@@ -35,10 +35,7 @@ reach               whether the standby reaches the ports of the site
 handshake           the banner and the certificate of one port
 observation         the listeners, banners and certificates of a running site
 messages            the site's stored and queued messages
-backup              the paths and databases to back up
-dumping             the size limit of a database's dump
-backup_programs     the targets and exit codes of tar, restic and others
-backup_target       warns of a backup onto the mail disk, or into itself
+backup/             what a backup covers, and the programs that write it
 history             the last failover, drill and backup, and when the node last served
 schedule, jobs      the times of the regular switchover; the running jobs, for which it waits
 monitor_pause       the pause of the monitors for `mailha run`; service_states says what runs

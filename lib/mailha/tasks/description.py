@@ -21,14 +21,15 @@ from mailha.node import documents, firewall
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.services.contents import Contents
-from mailha.site import backup, survey
+from mailha.site import survey
+from mailha.site.backup import layout
 from mailha.site.docker import engine, storage
 from mailha.site.packages import BASE
 from mailha.site.places import topmost
 from mailha.status.gather import View
 from mailha.steps import apt, docker, packages, private_ports, rpm, skeleton, sudo_rules
 
-FILE, CIB = f"{backup.DIRECTORY}/description.json", f"{backup.DIRECTORY}/cib.xml"
+FILE, CIB = f"{layout.DIRECTORY}/description.json", f"{layout.DIRECTORY}/cib.xml"
 FORMAT = 1
 MAX_SIZE = 256 << 20
 
@@ -43,7 +44,7 @@ class Description:
     time: in seconds since 1970.
     is_stopped: True if the services were stopped, so the databases' files are newer than the dumps.
     paths: the arguments of the backup program.
-    points: the result of backup.mount_points().
+    points: the result of layout.mount_points().
     sample: the uid, gid and mode of some directories.
     dumps: the SHA-256 of each database's dump; "" for one that was left out.
 
@@ -85,7 +86,7 @@ def add_machine(
     machine: Machine, view: View, result: Description, warn: Callable[[str], None]
 ) -> None:
     """Add what a fresh machine needs. A fact that cannot be read must not prevent the backup."""
-    site = backup.read_site_list(machine)
+    site = layout.read_site_list(machine)
     if not site.group:
         return  # only the same cluster can restore this backup
     for subject, add in (
@@ -102,7 +103,7 @@ def add_machine(
 
 
 def _add_parents(machine: Machine, view: View, site: Contents, result: Description) -> None:
-    paths = topmost({*result.points, *result.paths} - {backup.DIRECTORY})
+    paths = topmost({*result.points, *result.paths} - {layout.DIRECTORY})
     result.parents = local(machine).call(skeleton.closed_parents, paths=paths, shared=True)
 
 

@@ -32,8 +32,8 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
-from mailha.site import backup, dumping
-from mailha.site.backup import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
+from mailha.site.backup import dumping, layout
+from mailha.site.backup.layout import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
 from mailha.steps.transitions import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
@@ -88,18 +88,18 @@ class BackupPlan(NamedTuple):
 
 
 def plan_backup(
-    machine: Machine, view: View, resources: backup.BackupResources, *, stop: bool
+    machine: Machine, view: View, resources: layout.BackupResources, *, stop: bool
 ) -> BackupPlan:
     """Return the plan for the node on which the disks are mounted. Raises errors.Failed."""
-    situation, site = view.situation, backup.read_site_list(machine)
+    situation, site = view.situation, layout.read_site_list(machine)
     status, stopped = situation.status, resources.services if stop else []
-    if situation.cib.by_id(backup.RESTORE_BAN) is not None:
+    if situation.cib.by_id(layout.RESTORE_BAN) is not None:
         raise errors.Failed(
             "a restore is unfinished, so the data may be incomplete",
             remedy="continue it with 'mailha restore'",
         )
     if stop:
-        backup.require_stoppable(status, view.service.server, stopped, ", or omit --stop")
+        layout.require_stoppable(status, view.service.server, stopped, ", or omit --stop")
     dependents = constraints.closure(
         stopped, [*constraints.orders(situation.cib), *constraints.colocations(situation.cib)]
     )
@@ -111,9 +111,9 @@ def plan_backup(
     for name in (*resources.jobs, *disks):
         if name not in dependents and situation.here in status.places.get(name, ()):
             watched.append(name)
-    points = backup.mount_points(machine, resources.disks, site)
-    paths = backup.paths(machine, resources.members, site, points)
-    databases = backup.databases(machine, resources.members, site)
+    points = layout.mount_points(machine, resources.disks, site)
+    paths = layout.paths(machine, resources.members, site, points)
+    databases = layout.databases(machine, resources.members, site)
     described = Description(situation.here, machine.clock.wall(), paths, points, is_stopped=stop)
     described.dumps = {database.name: "" for database in databases}
     return BackupPlan(described, databases, stopped, watched)
@@ -279,7 +279,7 @@ class Backup:
                 "--scope",
                 "constraints",
                 "--xml-text",
-                backup.ban(stopped, clock.wall() + BAN_DURATION),
+                layout.ban(stopped, clock.wall() + BAN_DURATION),
             ],
             QUERY_TIMEOUT,
         )
@@ -369,7 +369,7 @@ class Backup:
                     CIBADMIN,
                     "--modify",
                     "--xml-text",
-                    backup.ban_end(self._machine.clock.wall() + BAN_DURATION),
+                    layout.ban_end(self._machine.clock.wall() + BAN_DURATION),
                 ],
                 QUERY_TIMEOUT,
             )

@@ -31,7 +31,7 @@ from mailha.products.dovecot import counters as dovecot
 from mailha.products.kopano import counters as kopano
 from mailha.products.kopano.product import PRODUCT as KOPANO
 from mailha.products.kopano.profile import CONFIGURATION_DIRECTORY
-from mailha.site.backup import QUERY_TIMEOUT
+from mailha.site.backup.layout import QUERY_TIMEOUT
 from mailha.site.places import is_within
 from mailha.steps.step import Step
 from mailha.sync import safe_paths

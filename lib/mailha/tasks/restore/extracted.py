@@ -26,7 +26,8 @@ from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
 from mailha.services import release
 from mailha.services.data import MARKER
-from mailha.site import backup, closed_ports
+from mailha.site import closed_ports
+from mailha.site.backup import layout
 from mailha.site.docker import engine
 from mailha.site.places import is_within, matches, read_text, topmost
 from mailha.steps import skeleton
@@ -73,28 +74,28 @@ class ExtractedBackup:
                     f"the paths in {directory} have lost their leading directories, as they do "
                     "with rsync without -R",
                     remedy="add -R to the backup command. To use this copy, move each of the paths "
-                    f"in dumps/description.json back, such as dumps to {backup.DIRECTORY[1:]}",
+                    f"in dumps/description.json back, such as dumps to {layout.DIRECTORY[1:]}",
                 )
             raise errors.Failed(
                 f"{directory} is not a whole backup of mailha: it lacks {description.CIB[1:]}",
                 remedy=f"name the directory that has the backup's etc and var, or {AGAIN}",
             )
         self.is_described = self.files.files.exists(description.FILE)
-        for name in self.files.files.names(backup.DIRECTORY):
-            _require_only_root_writes(f"{self.directory}{backup.DIRECTORY}/{name}")
+        for name in self.files.files.names(layout.DIRECTORY):
+            _require_only_root_writes(f"{self.directory}{layout.DIRECTORY}/{name}")
         main_file = description.FILE if self.is_described else description.CIB
         self.identity = description.digest(self.directory + main_file)
         self.cib = cib.parse(self.files.files.read(description.CIB, description.MAX_SIZE))
-        self.site = backup.read_site_list(self.files)
+        self.site = layout.read_site_list(self.files)
         self.facts = description.read(self.files) if self.is_described else self._derive()
 
     def _derive(self) -> Description:
-        resources = backup.resources(self.cib, mail_servers(self.cib)[-1].identifier)
-        points = {**self.site.mounts, **backup.disk_points(self.files, resources.disks)}
-        paths = [*backup.data(self.files, points), "/etc"]
+        resources = layout.resources(self.cib, mail_servers(self.cib)[-1].identifier)
+        points = {**self.site.mounts, **layout.disk_points(self.files, resources.disks)}
+        paths = [*layout.data(self.files, points), "/etc"]
         made = os.stat(self.directory + description.CIB).st_mtime
         names = [unit.name for unit in self.site.units if unit.daemon]
-        names += self.files.files.names(backup.DIRECTORY)
+        names += self.files.files.names(layout.DIRECTORY)
         databases = filter(kind_of, (name.rpartition(".")[0] for name in names))
         return Description("", made, paths, points, dumps=dict.fromkeys(databases, ""))
 
@@ -134,7 +135,7 @@ class ExtractedBackup:
         # Where the backup lacks a parent, the umask has decided. That may have closed all of them.
         if self.facts.parents or parents.is_closed(f"{self.directory}/var"):
             return self.facts.parents
-        paths = topmost({*self.facts.points, *self.facts.paths} - {backup.DIRECTORY})
+        paths = topmost({*self.facts.points, *self.facts.paths} - {layout.DIRECTORY})
         return skeleton.closed_parents(self.files, paths, shared=True)
 
     def has(self, path: str) -> bool:
@@ -172,7 +173,7 @@ class ExtractedBackup:
     def dump_file(self, name: str) -> str:
         """Return the path of a database's dump."""
         kind = kind_of(name)
-        return f"{self.directory}{backup.DIRECTORY}/{name}.{kind.suffix if kind else ''}"
+        return f"{self.directory}{layout.DIRECTORY}/{name}.{kind.suffix if kind else ''}"
 
     def dumps_to_load(self) -> list[str]:
         """Refuse damaged dumps and live files. Return the databases that get their dumps."""
@@ -197,7 +198,7 @@ class ExtractedBackup:
         newer = {}
         for path, product, saved in self._last_runs():
             with contextlib.suppress(errors.NotInstalled):  # the agent knows other places
-                installed = product.installed_version(machine, backup.QUERY_TIMEOUT)
+                installed = product.installed_version(machine, layout.QUERY_TIMEOUT)
                 problem = (
                     f"the backup has the data of {product.name} {saved}, but {installed} is "
                     "installed"

@@ -17,7 +17,8 @@ from mailha.pair.cluster import Cluster
 from mailha.products.catalog import in_cluster
 from mailha.products.dumps import kind_of
 from mailha.services import release
-from mailha.site import addresses, backup
+from mailha.site import addresses
+from mailha.site.backup import layout
 from mailha.site.docker import engine, storage
 from mailha.site.places import is_within
 from mailha.steps import runner, transitions, units, users
@@ -42,16 +43,16 @@ class PairRestore(Restore):
         super().__init__(machine)
         self._view = view = roles.read_view(machine)
         self._cib, self._cluster = view.situation.cib, Cluster(self.node)
-        self._resources = backup.resources(self._cib, view.service.server)
+        self._resources = layout.resources(self._cib, view.service.server)
         self._stopped = [*self._resources.services, *self._resources.jobs]
-        node = backup.node_with_disks(view.situation.status, self._resources.disks)
+        node = layout.node_with_disks(view.situation.status, self._resources.disks)
         if node != view.situation.here:
             raise errors.Failed(
                 f"{node} has the mail disk",
                 remedy="run this command there; a backup must be extracted on that node",
             )
-        self._site = backup.read_site_list(machine)
-        self._points = backup.mount_points(machine, self._resources.disks, self._site)
+        self._site = layout.read_site_list(machine)
+        self._points = layout.mount_points(machine, self._resources.disks, self._site)
         self._disks = sorted(point for point, source in self._points.items() if not source)
 
     def unfinished(self) -> RestoreRecord | None:
@@ -106,18 +107,18 @@ class PairRestore(Restore):
             )
 
     def _require_stoppable(self) -> None:
-        backup.require_stoppable(self._cluster.status(), self._view.service.server, self._stopped)
-        if units.running(self.node, [f"{backup.UNIT}.service"]):
+        layout.require_stoppable(self._cluster.status(), self._view.service.server, self._stopped)
+        if units.running(self.node, [f"{layout.UNIT}.service"]):
             raise errors.Failed(
                 "a backup is running",
-                remedy=f"wait for it, or abort it with 'systemctl stop {backup.UNIT}'",
+                remedy=f"wait for it, or abort it with 'systemctl stop {layout.UNIT}'",
             )
 
     def _require_same_site(self, saved: ExtractedBackup, restored: list[str]) -> None:
         remedy = "restore it on a fresh machine, and copy what you need from there"
         if not restored:
             raise errors.Failed("the backup has no directory of this pair", remedy=remedy)
-        present = backup.databases(self.machine, self._resources.members, self._site)
+        present = layout.databases(self.machine, self._resources.members, self._site)
         for name in sorted(saved.facts.dumps.keys() - {database.name for database in present}):
             # The directory of another PostgreSQL release would take the present one's place.
             if self._site.group and any(kind_of(name) is kind_of(other.name) for other in present):
@@ -182,7 +183,7 @@ class PairRestore(Restore):
             return str(error)
         try:
             if self.may_have_served():
-                self._cluster.delete("rsc_location", backup.RESTORE_BAN)
+                self._cluster.delete("rsc_location", layout.RESTORE_BAN)
                 return f"{error}. The pair has the restored data; 'mailha restore' finishes"
             self._require_disks()
             self.record.is_undoing = True
@@ -193,7 +194,7 @@ class PairRestore(Restore):
         return f"{error}. The pair has its previous data"
 
     def _require_disks(self) -> None:
-        node = backup.node_with_disks(self._cluster.status(), self._resources.disks)
+        node = layout.node_with_disks(self._cluster.status(), self._resources.disks)
         if node != self._view.situation.here:
             raise errors.Failed(f"the mail disk has moved to {node}")
 
@@ -202,7 +203,7 @@ class PairRestore(Restore):
             self._require_stoppable()
             self.record.done.append(_BANNED)
             self.save()
-            self._cluster.add_constraint(backup.restore_ban(self._stopped))
+            self._cluster.add_constraint(layout.restore_ban(self._stopped))
             transitions.wait_for(self.node, self._stopped)
             for name in filter(self._cluster.status().places.get, self._stopped):
                 raise errors.Failed(f"'{name}' did not stop", remedy="'mailha why' shows the cause")
@@ -234,7 +235,7 @@ class PairRestore(Restore):
         for name in {failure.resource for failure in self._cluster.status().failures}:
             if name in self._stopped:  # the previous data may have caused the failure
                 self._cluster.resource(name, "--cleanup")
-        self._cluster.delete("rsc_location", backup.RESTORE_BAN)
+        self._cluster.delete("rsc_location", layout.RESTORE_BAN)
         members = self._resources.members
         transitions.wait_for(self.node, self._stopped, [member.identifier for member in members])
         is_disabled = any(member.is_stopped for member in members if member.identifier == server)

@@ -22,7 +22,7 @@ from mailha.pair.waiting import wait_until
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.services import release
-from mailha.site.backup import read_site_list
+from mailha.site.backup.layout import read_site_list
 from mailha.site.docker import engine
 from mailha.site.model import SYNC
 from mailha.site.packages import DPKG, MACHINE, SITE, is_docker, kind_of, matcher

@@ -14,8 +14,8 @@ from mailha.pair.node import local
 from mailha.products import database_servers
 from mailha.products.dumps import dump_script, kind_of, origin_file
 from mailha.products.mariadb.agent import SERVICE
-from mailha.site import dumping
-from mailha.site.backup import DatabaseDump
+from mailha.site.backup import dumping
+from mailha.site.backup.layout import DatabaseDump
 from mailha.steps import apt
 
 DIRECTORY = "/var/backups/mailha/before-release"

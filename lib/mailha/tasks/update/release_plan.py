@@ -16,7 +16,7 @@ from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, local
 from mailha.site import model, watch_settings
-from mailha.site.backup import read_site_list
+from mailha.site.backup.layout import read_site_list
 from mailha.site.packages import matcher
 from mailha.status.gather import View
 from mailha.steps.switchover import CONFIG_SYNC

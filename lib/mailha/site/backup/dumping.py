@@ -11,7 +11,7 @@ from mailha.node import space
 from mailha.node.commands import ENVIRONMENT, ChildResult, describe_exit
 from mailha.node.machine import Machine
 from mailha.pair.node import shell
-from mailha.site.backup import QUERY_TIMEOUT, DatabaseDump
+from mailha.site.backup.layout import QUERY_TIMEOUT, DatabaseDump
 
 MIN_FREE_BYTES = 2 << 30
 """The space that a dump must leave free, in bytes, capped at a tenth of the file system."""

@@ -22,8 +22,8 @@ from typing import Callable, Iterator, Sequence
 from mailha.common import errors
 from mailha.node import mounts, parents
 from mailha.node.machine import Machine
-from mailha.site.backup import DIRECTORY, UNIT
-from mailha.site.backup_programs import BackupCommand
+from mailha.site.backup.layout import DIRECTORY, UNIT
+from mailha.site.backup.programs import BackupCommand
 
 MIN_WRITTEN = 1 << 20
 """An open file is a target once it has this many bytes. A lock or a pid file is smaller."""
