@@ -32,5 +32,5 @@ cluster resource create --no-default-ops kopano_clients_wake ocf:mailha:clients 
     meta critical=false migration-threshold=INFINITY failure-timeout=2min
 cluster constraint colocation add kopano_clients_wake with kopano INFINITY \
     id=wake_with_kopano
-cluster constraint order start kopano then start kopano_clients_wake kind=Mandatory \
+cluster constraint order start kopano_services then start kopano_clients_wake kind=Mandatory \
     id=wake_after_kopano

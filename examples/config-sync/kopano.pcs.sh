@@ -20,5 +20,5 @@ cluster resource create --no-default-ops kopano_config ocf:mailha:config-sync \
     meta critical=false migration-threshold=INFINITY failure-timeout=2min
 cluster constraint colocation add kopano_config with kopano INFINITY \
     id=kopano_config_with_kopano
-cluster constraint order start kopano then start kopano_config kind=Mandatory \
+cluster constraint order start kopano_services then start kopano_config kind=Mandatory \
     id=kopano_config_after_kopano

@@ -104,8 +104,10 @@ cluster constraint order start kopano_guard then promote drbd_kopano_clone kind=
     id=drbd_kopano_after_guard
 cluster constraint order promote drbd_kopano_clone then start kopano kind=Mandatory id=kopano_after_drbd
 
-# Kopano waits for its database; no colocation, each group can move alone.
-cluster constraint order start mysql then start kopano kind=Mandatory id=kopano_after_mysql
+# Kopano waits for its database. A backup needs both disks on one node.
+cluster constraint order start mysql then start kopano_services kind=Mandatory id=kopano_after_mysql
+cluster constraint colocation add Promoted drbd_mysql_clone with Promoted drbd_kopano_clone 5000 \
+    id=mysql_near_kopano
 cluster constraint location mysql prefers bob=50
 cluster constraint location kopano prefers bob=50
 

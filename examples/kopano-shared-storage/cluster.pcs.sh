@@ -78,8 +78,9 @@ cluster resource create --no-default-ops kopano_services ocf:mailha:kopano \
     meta priority=1 \
     --group kopano
 
-# Kopano waits for its database; no colocation, each group can move alone.
+# Kopano waits for its database. A backup needs both disks on one node.
 cluster constraint order start mysql then start kopano_services kind=Mandatory id=kopano_after_mysql
+cluster constraint colocation add mysql with kopano 5000 id=mysql_near_kopano
 cluster constraint location mysql prefers bob=50
 cluster constraint location kopano prefers bob=50
 

@@ -23,6 +23,6 @@ for leaf in gateway ical; do
         meta critical=false
     cluster constraint colocation add "kopano_$leaf" with kopano INFINITY \
         id="kopano_${leaf}_with_kopano"
-    cluster constraint order start kopano then start "kopano_$leaf" kind=Mandatory \
+    cluster constraint order start kopano_services then start "kopano_$leaf" kind=Mandatory \
         id="kopano_${leaf}_after_kopano"
 done

@@ -66,5 +66,6 @@ cluster resource create --no-default-ops kopano_services ocf:mailha:kopano \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
     --group kopano
 
-# Kopano waits for its database; no colocation, each group can move alone.
-cluster constraint order start mysql then start kopano kind=Mandatory id=kopano_after_mysql
+# Kopano waits for its database. A backup needs both disks on one node.
+cluster constraint order start mysql then start kopano_services kind=Mandatory id=kopano_after_mysql
+cluster constraint colocation add mysql with kopano 5000 id=mysql_near_kopano

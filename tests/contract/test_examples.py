@@ -19,6 +19,9 @@ import pytest
 
 import clusterplan
 from clusterplan import LIMIT
+from mailha.check.groups import colocation_command, order_commands
+from mailha.cluster.cib import parse
+from mailha.cluster.disks import filesystems
 from twonode import image
 from twonode.sandbox import Sandbox
 
@@ -418,6 +421,43 @@ def test_returning_node_causes_no_failback(
     back = clusterplan.plan(machine, alone, "--node-up", "bob").changed()
     assert "fence_alice start" in back
     assert {change for change in back if change.endswith((" stop", " demote", " promote"))} == set()
+
+
+@pytest.mark.parametrize("example", FENCED)
+def test_database_moves_with_kopano(
+        machine: Sandbox, loaded: Examples, example: str) -> None:
+    cib = running(machine, loaded[example])
+
+    def with_constraints(*places: Tuple[str, str, str]) -> clusterplan.Plan:
+        rules = "".join(f'<rsc_location id="{name}-{node}" rsc="{name}" node="{node}" '
+                        f'score="{score}"/>' for name, node, score in places)
+        return clusterplan.plan(machine, cib.replace("</constraints>", f"{rules}</constraints>"))
+
+    for cause in ("kopano_services", "alice", "INFINITY"), ("mysqld", "bob", "-INFINITY"):
+        plan = with_constraints(cause)
+        assert [plan.all_placed("start", name) for name in SERVICES.values()] == [{"alice"}] * 2
+    plan = with_constraints(("mysqld", "alice", "-INFINITY"), ("mysqld", "bob", "-INFINITY"))
+    assert plan.changed() == {"mysqld stop", "kopano_services stop"}, "a restore needs both disks"
+    if example != "kopano-drbd":
+        plan = with_constraints(("mysqld", "alice", "-INFINITY"), ("kopano", "bob", "-INFINITY"))
+        assert plan.placed("start", "kopano_services") == "alice"
+        assert "mysqld stop" not in plan.changed()
+
+
+@pytest.mark.parametrize("example", FENCED)
+def test_remedy_for_an_older_example_gives_the_present_one(
+        machine: Sandbox, loaded: Examples, example: str) -> None:
+    older = re.sub(r'(?s)<rsc_colocation id="mysql_near.*?</rsc_colocation>', "", loaded[example])
+    older = older.replace('then="kopano_services"', 'then="kopano"')
+    configuration = parse(older.encode())
+    disks = {disk.identifier: disk for disk in filesystems(configuration)}
+    sides = (configuration, disks["mysql_fs"], disks["kopano_fs"])
+    remedy = "; ".join([colocation_command(*sides), *order_commands(*sides, "kopano_services")])
+    clusterplan.write(machine, "/older.xml", older)
+    machine.run(["sh", "-c", remedy.replace("Promoted", "Master") if OF_OLD else remedy],
+                environment={"CIB_file": "/older.xml"}, timeout=LIMIT, check=True)
+    repaired = clusterplan.meaning(machine.path("/older.xml").read_text())
+    assert repaired == clusterplan.meaning(loaded[example]) != clusterplan.meaning(older)
 
 
 def test_group_active_twice_stops_only_on_the_unexpected_node(

@@ -245,10 +245,9 @@ class ServingCluster(ClusterView):
                   if state.only_place(member) != node]
         if not groups:
             return
-        for group in groups:
-            self.run("crm_resource", "-r", group, "--move", "--node", node)
+        # The other group follows.
+        self.run("crm_resource", "-r", groups[-1], "--move", "--node", node)
         self.wait_until(f"everything runs on {node}", lambda: self.cluster.all_run(node))
-        for group in groups:
-            self.run("crm_resource", "-r", group, "--clear")
+        self.run("crm_resource", "-r", groups[-1], "--clear")
         self.wait_until_idle()
         self.mail_is_accepted()

@@ -70,8 +70,9 @@ def test_broken_fencing_blocks_starts_but_stops_nothing(cluster: ServingCluster)
     cluster.wait_until_idle()
     cluster.clean_up()
     cluster.all_run(on="alice")
-    cluster.await_failure("mysql_guard", "start", node="bob", code=5,
-                          reason="'alice' cannot be fenced")
+    # The first guard that refuses takes both groups to alice.
+    assert any(failure.node == "bob" and "'alice' cannot be fenced" in failure.reason
+               for failure in cluster.failures())
     cluster.mail_is_accepted()
     assert is_untouched(cluster, "bob")
 

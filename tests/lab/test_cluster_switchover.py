@@ -59,6 +59,7 @@ def test_switchover_does_not_wait_for_gateway_clients(cluster: ServingCluster) -
 def test_kopano_can_be_moved_away_from_its_database(cluster: ServingCluster) -> None:
     database = cluster.place_of("mysqld")
     cluster.bring_to(database)
+    cluster.run("crm_resource", "-r", "mysql", "--ban", "--node", cluster.other(database))
     cluster.run("crm_resource", "-r", "kopano", "--move", "--node", cluster.other(database))
     cluster.wait_until("Kopano runs on the other node", lambda: cluster.state().only_place(
         "kopano_services") == cluster.other(database))

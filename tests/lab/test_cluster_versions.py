@@ -54,13 +54,13 @@ def test_older_release_is_refused_and_newer_needs_approval(cluster: ServingClust
     cluster.clean_up()
     output = cluster.run_runbook("update.accept", on=other)
     assert f"Accepted: Kopano {NEWER}" in output
-    cluster.run_runbook("update.move", on=node, alice=other, switchover="switchover --yes")
+    cluster.run_runbook("update.move", on=node, bob=other, switchover="switchover --yes")
     await_kopano(cluster, other)
 
     # Update the first node, too.
     install(cluster, node, NEWER)
     assert cluster.fenced() == []
-    assert cluster.place_of("mysqld") == node
+    assert cluster.place_of("mysqld") == other
     restore(cluster, original, node)
 
 

@@ -66,12 +66,9 @@ def test_dependency_of_a_disk_is_not_stopped():
     assert resources(group(GUARD, volumes, disk("lib"), IP, CYRUS)).services == ["imapd"]
 
 
-@pytest.mark.parametrize("members, words", [
-    (group(IP, CYRUS), "mounts no disk"),
-    (MAIL + primitive("second", "ocf:mailha:cyrus"), "several mail servers")])
-def test_unsupported_cluster_is_refused(members, words):
-    with pytest.raises(errors.Failed, match=words):
-        resources(members)
+def test_cluster_without_a_disk_is_refused():
+    with pytest.raises(errors.Failed, match="mounts no disk"):
+        resources(group(IP, CYRUS))
 
 
 def test_each_path_is_listed_once_at_its_usual_location(tmp_path):

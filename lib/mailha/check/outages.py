@@ -35,12 +35,13 @@ def explain(situation: Situation, resource: Resource) -> Finding:
     dependencies = constraints.needed_by(situation.cib, [name])
     needed = [resource, *(candidate for candidate in all_resources(situation.cib)
                           if candidate.identifier in dependencies - {name})]
-    if layout.banned(situation.cib, time.time()).intersection(dependencies):
+    backup_ban = layout.ban_name(situation.cib, layout.UNIT, name)
+    if layout.banned(situation.cib, time.time(), backup_ban).intersection(dependencies):
         return Finding(catalog.STOPPED, NOTE,
                        f"'{name}' is stopped for a backup", "Users get no mail.",
                        "wait for the backup to finish, or abort it with "
                        f"'systemctl stop {layout.UNIT}' on its node")
-    if situation.cib.by_id(layout.RESTORE_BAN) is not None:
+    if situation.cib.by_id(layout.ban_name(situation.cib, layout.RESTORE_BAN, name)) is not None:
         return Finding(catalog.STOPPED, NOTE,
                        f"'{name}' is stopped for a restore", "Users get no mail.",
                        "on the node with the mail disk, 'mailha restore' continues it, and "

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 
 import mailha
 from mailha.check import (addresses, clients, cluster, config_sync, disks, fencing, firewalld, flow,
-                          hidden_mail, mailboxes, nodes, ports, power, reach, reboot, routed,
-                          selinux, services, shared_disks, site, space, watchdog)
+                          groups, hidden_mail, mailboxes, nodes, ports, power, reach, reboot,
+                          routed, selinux, services, shared_disks, site, space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.collecting import collect, collect_quickly
 from mailha.check.node import Facts, parse
@@ -138,6 +138,7 @@ def cluster_findings(situation: Situation) -> list[Finding]:
     return [*flow.find_problems(situation), *watchdog.cluster_findings(situation),
             *fencing.find_problems(situation), *routed.find_problems(situation),
             *disks.find_problems(situation), *services.find_problems(situation),
+            *groups.find_problems(situation),
             *space.mail_disk_findings({node: facts.space
                                        for node, facts in situation.facts.items()})]
 

@@ -245,7 +245,7 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
             FloatingAddress(_to_primitive(resource), is_required=resource.identifier in required)
             for resource in floating
         ),
-        volumes=_volumes(mounts, listed),
+        volumes=volumes_of(mounts, listed),
         server=[_to_primitive(resource) for resource in (*storage, server)],
         database=_to_primitive(database) if database else None,
         needs_database=database is not None and database.containers == server.containers,
@@ -311,7 +311,7 @@ def backing_disks(resource_file: str, nodes: Collection[str] = ()) -> dict[str, 
     return disks
 
 
-def _volumes(mounts: list[Resource], listed: Contents) -> list[Volume]:
+def volumes_of(mounts: list[Resource], listed: Contents) -> list[Volume]:
     """Return the disks among these Filesystem resources, each with its bind mounts."""
     bound = {
         mount.value("directory"): mount.value("device")

@@ -25,6 +25,7 @@ class MailService(NamedTuple):
     address: the floating address, or "".
     directories: the mount points of its disks.
     has_mta: True if the cluster runs an MTA.
+    has_buddies: True if the cluster has other mail servers, which move separately.
     """
 
     server: str
@@ -33,6 +34,7 @@ class MailService(NamedTuple):
     address: str
     directories: list[str]
     has_mta: bool
+    has_buddies: bool = False
 
     @property
     def addresses(self) -> list[str]:
@@ -47,6 +49,11 @@ class MailService(NamedTuple):
             if member.identifier == self.server and member.containers:
                 return member.containers[0]
         return self.server
+
+    @property
+    def name(self) -> str:
+        """The title, or the group if the title would not say which server is meant."""
+        return self.group if self.has_buddies else self.title
 
     def node(self, status: Status) -> str | None:
         """Return the active node, or None if no online node is running the mail server."""
@@ -103,4 +110,16 @@ def find(cib: Cib, name: str = "") -> MailService | None:
         address=next((ip_of(member) for member in members if is_address(member)), ""),
         directories=[disk.value("directory") for disk in disks],
         has_mta=has_own_postfix or any(map(is_mta, members)),
+        has_buddies=any(other.identifier not in colocated for other in mail_servers(cib)),
     )
+
+
+def find_all(cib: Cib) -> list[MailService]:
+    """Return the mail services that move separately. Most clusters have one."""
+    services: list[MailService] = []
+    seen: set[str] = set()
+    for server in reversed(mail_servers(cib)):
+        if server.identifier not in seen and (found := find(cib, server.identifier)):
+            services.insert(0, found)
+            seen.update(member.identifier for member in found.members)
+    return services

@@ -24,7 +24,7 @@ from mailha.node.space import Space
 from mailha.services.clients import CLIENTS_AGENT
 from mailha.site.history import Failover
 from mailha.site.model import ALERT_PROGRAM, SYNC
-from mailha.site.service import MailService
+from mailha.site.service import MailService, find_all
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import topics
 from mailha.status.comparison import Comparison
@@ -59,14 +59,22 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
         part.text = f"Pacemaker is starting or stopping {join_names(changing)}"
     elif node:
         part.state = OK
-        part.text = f"{service.title} is running on {node}" + (
+        part.text = f"{service.name} is running on {node}" + (
             service.address and f" at {service.address}") + (
             f", since {when(since, now)}" if since else "")
     elif any(map(topics.is_outage, findings)):
-        part.state, part.text = CRITICAL, f"{service.title} is not running on any node"
+        part.state, part.text = CRITICAL, f"{service.name} is not running on any node"
     else:
-        part.text = f"Pacemaker does not see {service.title} on any node"
+        part.text = f"Pacemaker does not see {service.name} on any node"
+    for buddy in _buddies(situation, service):
+        place = buddy.node(situation.status)
+        part.text += f"; {buddy.name} is {f'running on {place}' if place else 'not running'}"
     return part
+
+
+def _buddies(situation: Situation, service: MailService) -> list[MailService]:
+    services = find_all(situation.cib) if service.has_buddies else []
+    return [other for other in services if other.server != service.server]
 
 
 def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, float] | None,
@@ -83,6 +91,8 @@ def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, 
         for finding in findings:
             if finding.check == catalog.PORT_UNREACHABLE.name and state != CRITICAL:
                 state, text = _STATE_BY_LEVEL[finding.level], finding.found
+        if service.has_buddies:
+            text = f"{service.name}: {text}"
         return FlowPart(state, f"{text} (probed {duration(age)} ago)", result.time, result.tests,
                         result.queue_age)
     if node is None:

@@ -94,6 +94,8 @@ class SwitchOverTo(ClusterStep):
         super().__init__(machine)
         self._is_update = is_update
         self.title = f"switch over to {target}"
+        if service.has_buddies:
+            self.title = f"switch {service.group} over to {target}"
         self._service = service
         self._target = target
 

@@ -22,6 +22,17 @@ def add_ignore_option(parser: argparse.ArgumentParser) -> None:
                         help="start despite the finding with this name; may be repeated")
 
 
+def add_server_option(parser: argparse.ArgumentParser) -> None:
+    """Add the option for a cluster with several mail servers."""
+    parser.add_argument("--server", metavar="GROUP", default="",
+                        help="the mail server's group, if the cluster has several")
+
+
+def server_options(name: str) -> list[str]:
+    """Return the options that pass the value of --server on to the unit."""
+    return [f"--server={name}"] if name else []
+
+
 def ignore_options(names: Iterable[str]) -> list[str]:
     """Return the options that pass the values of --ignore on to the unit."""
     return [f"--ignore={name}" for name in names]

@@ -11,7 +11,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.node.machine import Machine
-from mailha.site import watch_settings
+from mailha.site import service, watch_settings
 from mailha.status import gather
 from mailha.status.gather import View
 from mailha.steps.placement import pending_switchover
@@ -27,6 +27,19 @@ def read_view(machine: Machine) -> View:
     if isinstance(view, Finding):
         raise errors.Failed(view.found, remedy=view.remedy)
     return view
+
+
+def select_server(view: View, name: str) -> View:
+    """Return the view of the mail server that --server names. Raises errors.Failed."""
+    if not name and not view.service.has_buddies:
+        return view
+    services = service.find_all(view.situation.cib)
+    for candidate in services:
+        if name in (candidate.group, candidate.server):
+            return view._replace(service=candidate)
+    problem = f"no mail server '{errors.printable(name)}'" if name else "several mail servers"
+    options = " or ".join(f"--server {candidate.group}" for candidate in services)
+    raise errors.Failed(f"this cluster has {problem}", remedy=f"specify {options}")
 
 
 def node_named(view: View, name: str) -> str:
@@ -56,7 +69,7 @@ def require_active(view: View) -> str:
     """Return the active node. Raises errors.Failed if there is none."""
     if view.active is None:
         raise errors.Failed(
-            f"{view.service.title} is not running on any node", remedy="'mailha status' shows why"
+            f"{view.service.name} is not running on any node", remedy="'mailha status' shows why"
         )
     return view.active
 

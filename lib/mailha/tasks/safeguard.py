@@ -66,7 +66,7 @@ class Safeguard:
             return f"{error}. After that: {outcome}"
         if isinstance(error, MovedBack):
             return str(error)
-        return f"{error}. {placement.service.title} is running on {self.check.home}"
+        return f"{error}. {placement.service.name} is running on {self.check.home}"
 
     def _bring_back(self, placement: MailPlacement, error: errors.MailhaError) -> None:
         """Return when mail flows as it did before the task. Raises errors.Failed."""

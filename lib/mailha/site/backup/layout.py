@@ -17,13 +17,13 @@ from mailha.cluster.pacemaker import Status
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.products.catalog import mail_servers
+from mailha.products.catalog import of_resource
 from mailha.products.database_servers import PACEMAKER
 from mailha.products.dumps import DUMPS, dump_script, kind_of
 from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
-from mailha.site import addresses
+from mailha.site import addresses, service
 from mailha.site.model import STORAGE, SYNC
 from mailha.site.places import is_within, topmost
 from mailha.sync.profiles import PROFILES
@@ -53,12 +53,20 @@ class BackupResources(NamedTuple):
     disks: the resources that mount its data.
     services: the resources that --stop stops.
     jobs: cron and timers. They are not stopped, because one of them may have started the backup.
+    foreign: the mount points of other mail servers.
     """
 
     members: list[Resource]
     disks: list[Resource]
     services: list[str]
     jobs: list[str]
+    foreign: list[str]
+
+    @property
+    def unstoppable(self) -> list[str]:
+        """The servers and databases that a disk depends on, so that they keep running."""
+        return [member.identifier for member in self.members
+                if of_resource(member) and member.identifier not in self.services]
 
 
 class DatabaseDump(NamedTuple):
@@ -73,18 +81,22 @@ class DatabaseDump(NamedTuple):
     script: str
 
 
+def group_members(cib: Cib, server: str) -> set[str]:
+    """Return a mail server, its dependencies, and the resources colocated with them."""
+    needed = constraints.needed_by(cib, [server])
+    names: set[str] = set()
+    for resource in all_resources(cib):
+        # A database may have a group of its own, which is only ordered before the mail server.
+        if resource.identifier in needed - names and not resource.is_cloned:
+            names |= constraints.on_same_node(cib, resource.identifier)
+    return names
+
+
 def resources(cib: Cib, server: str) -> BackupResources:
     """Return the resources of a mail server. Raises errors.Failed if a backup cannot cover it."""
-    needs = constraints.reverse([*constraints.orders(cib), *constraints.colocations(cib)])
     uncloned = [resource for resource in all_resources(cib) if not resource.is_cloned]
-    needed = constraints.closure({server}, needs)
-    # A database may have a group of its own, which is only ordered before the mail server.
-    colocated = {name for resource in uncloned if resource.identifier in needed
-                 for name in constraints.on_same_node(cib, resource.identifier)}
+    colocated = group_members(cib, server)
     members = [resource for resource in uncloned if resource.identifier in colocated]
-    if any(resource.identifier not in colocated for resource in mail_servers(cib)):
-        raise errors.Failed("this cluster has several mail servers, which move separately",
-                            remedy="back up each one with 'mailha here RESOURCE && PROGRAM'")
     local = {resource.identifier for resource in filesystems(cib)}
     disks = [resource for resource in members
              if resource.identifier in local or resource.agent == MOUNTS_AGENT]
@@ -92,7 +104,7 @@ def resources(cib: Cib, server: str) -> BackupResources:
         raise errors.Failed(f"the cluster mounts no disk exclusively for '{server}', so the "
                             "location of the mail is unknown",
                             remedy="use 'mailha here && PROGRAM'")
-    needed_by_disks = constraints.closure({disk.identifier for disk in disks}, needs)
+    needed_by_disks = constraints.needed_by(cib, [disk.identifier for disk in disks])
     jobs = [resource.identifier for resource in members
             if resource.agent == SERVICES_AGENT and resource.value("part") == JOBS]
     services = [resource.identifier for resource in members
@@ -101,7 +113,11 @@ def resources(cib: Cib, server: str) -> BackupResources:
                 and not addresses.stays_during_backup(resource)
                 and resource.type not in ADDRESS_MOVERS
                 and resource.type != FENCING_GUARD.name and resource.standard != "stonith"]
-    return BackupResources(members, disks, services, jobs)
+    foreign = []
+    for other in service.find_all(cib):
+        if other.server not in colocated:
+            foreign += [directory.rstrip("/") for directory in other.directories]
+    return BackupResources(members, disks, services, jobs, foreign)
 
 
 def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
@@ -116,8 +132,7 @@ def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
     if len(nodes) != 1:
         where = ", ".join(f"'{name}' on {min(place)}" for name, place in places.items())
         raise errors.Failed(f"no node has all mail disks: {where or 'they are stopped'}",
-                            remedy="move them to one node, or back up each node with "
-                                   "'mailha here RESOURCE && PROGRAM'")
+                            remedy="'mailha check' shows how to keep them on one node")
     return nodes.pop()
 
 
@@ -162,18 +177,19 @@ def mount_points(machine: Machine, disks: Sequence[Resource], site: Contents) ->
 def data(machine: Machine, points: dict[str, str]) -> list[str]:
     """Return paths that cover the disks exactly once, with each directory at its usual path."""
     sources = set(filter(None, points.values()))
-
-    def without_sources(path: str) -> Iterator[str]:
-        if not any(mounts.is_at_or_below(source, path) for source in sources):
-            yield path
-        elif path not in sources:
-            for name in sorted(set(machine.files.names(path)) - {"lost+found"}):
-                if LIST_NAME not in name:       # the list of clients, or its temporary file
-                    yield from without_sources(f"{path}/{name}")
-
     # A mount below another one is named too, for programs that stay on one file system.
     return sorted(path for point, source in points.items()
-                  for path in ([point] if source else without_sources(point)))
+                  for path in ([point] if source else _around(machine, point, sources)))
+
+
+def _around(machine: Machine, path: str, omitted: Collection[str]) -> Iterator[str]:
+    """Yield paths that cover a directory, apart from some directories in it."""
+    if not any(mounts.is_at_or_below(directory, path) for directory in omitted):
+        yield path
+    elif path not in omitted:
+        for name in sorted(set(machine.files.names(path)) - {"lost+found"}):
+            if LIST_NAME not in name:       # the list of clients, or its temporary file
+                yield from _around(machine, f"{path}/{name}", omitted)
 
 
 def configuration(machine: Machine, members: Sequence[Resource], site: Contents) -> list[str]:
@@ -188,12 +204,14 @@ def configuration(machine: Machine, members: Sequence[Resource], site: Contents)
                   if os.path.lexists(machine.root + path))
 
 
-def paths(machine: Machine, members: Sequence[Resource], site: Contents, points: dict[str, str]
-          ) -> list[str]:
-    """Return all paths that are passed to the backup program."""
+def paths(machine: Machine, members: Sequence[Resource], site: Contents, points: dict[str, str],
+          foreign: Collection[str] = ()) -> list[str]:
+    """Return all paths that are passed to the backup program. foreign: see BackupResources."""
     moving = data(machine, points)
-    return [*moving, *(path for path in configuration(machine, members, site)
-                       if not is_within(path, moving)), DIRECTORY]
+    local: list[str] = []
+    for path in configuration(machine, members, site):
+        local += _around(machine, path, foreign)
+    return [*moving, *(path for path in local if not is_within(path, moving)), DIRECTORY]
 
 
 def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> list[DatabaseDump]:
@@ -239,29 +257,40 @@ def without(dumps: Sequence[DatabaseDump], names: Collection[str], warn: Callabl
     return [dump for dump in dumps if dump.name not in names]
 
 
-def ban(services: Collection[str], until: float) -> str:
+def ban_name(cib: Cib, task: str, resource: str) -> str:
+    """Return the name of the ban for a resource. task: UNIT or RESTORE_BAN.
+
+    Each of several mail servers has its own ban, which the task of another one must not lift.
+    """
+    for mail in service.find_all(cib):
+        if mail.has_buddies and any(member.identifier == resource for member in mail.members):
+            return f"{task}-of-{mail.group}"
+    return task
+
+
+def ban(services: Collection[str], until: float, name: str = UNIT) -> str:
     """Return the constraint that bans these resources from all nodes until the given time.
 
     Unlike target-role it expires, so the mail services start again if this node dies.
     """
-    return constraints.ban(UNIT, services, ban_end(until))
+    return constraints.ban(name, services, ban_end(until, name))
 
 
-def restore_ban(services: Collection[str]) -> str:
+def restore_ban(services: Collection[str], name: str) -> str:
     """Return the constraint that bans these resources from all nodes until it is deleted."""
-    any_node = f'<expression id="{RESTORE_BAN}-all" attribute="#uname" operation="defined"/>'
-    return constraints.ban(RESTORE_BAN, services, any_node)
+    any_node = f'<expression id="{name}-all" attribute="#uname" operation="defined"/>'
+    return constraints.ban(name, services, any_node)
 
 
-def ban_end(until: float) -> str:
+def ban_end(until: float, name: str = UNIT) -> str:
     """Return the element that holds the expiry time of that constraint."""
-    return (f'<date_expression id="{UNIT}-end" operation="lt" '
+    return (f'<date_expression id="{name}-end" operation="lt" '
             f'end="{time.strftime(_TIME_FORMAT, time.gmtime(until))}"/>')
 
 
-def banned(cib: Cib, now: float) -> set[str]:
+def banned(cib: Cib, now: float, name: str) -> set[str]:
     """Return the resources that a backup keeps stopped at this time."""
-    end, services = cib.by_id(f"{UNIT}-end"), cib.by_id(f"{UNIT}-services")
+    end, services = cib.by_id(f"{name}-end"), cib.by_id(f"{name}-services")
     if end is None or services is None \
             or end.get("end", "") <= time.strftime(_TIME_FORMAT, time.gmtime(now)):
         return set()

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
@@ -16,15 +17,24 @@ from mailha.site.watch_settings import STATE_DIRECTORY
 
 
 class BackupRecorder:
-    """Records one run of `mailha backup`, and tells the given nodes."""
+    """Records one run of `mailha backup`, and tells the given nodes.
 
-    def __init__(self, machine: Machine, warn: Callable[[str], None], nodes: Sequence[str]) -> None:
+    server: the mail server's group, if the cluster has several. They share one record.
+    """
+
+    def __init__(self, machine: Machine, warn: Callable[[str], None], nodes: Sequence[str],
+                 server: str = "") -> None:
         self._machine = machine
         self._warn = warn
         self._nodes = nodes
+        self._server = server
 
     def record(self, failure: str) -> None:
         """Record why the backup has failed, or with "" that it has succeeded."""
+        if self._server and failure:
+            failure = f"'{self._server}': {failure}"
+        elif self._server and self._would_hide_failure():
+            return
         now = self._machine.clock.wall()
         result = BackupResult(now, failure, now)
         if failure:
@@ -35,6 +45,13 @@ class BackupRecorder:
         except errors.Failed as error:
             self._warn(f"'mailha status' will not show this backup: {error}")
         history.share(self._machine, self._nodes)
+
+    def _would_hide_failure(self) -> bool:
+        """Return True if the record has the failed backup of another mail server."""
+        history.share(self._machine)
+        last = history.read(self._machine).backup
+        failed = re.match(r"'(\S+)': ", last.failure) if last else None
+        return failed is not None and failed[1] != self._server
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:

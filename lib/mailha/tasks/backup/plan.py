@@ -74,12 +74,14 @@ class BackupPlan(NamedTuple):
     described: has the mount points, and the paths for the backup program.
     stopped: the resources to stop.
     watched: the backup is aborted if one of these resources stops.
+    ban: the name of the constraint that stops the services.
     """
 
     described: Description
     databases: list[DatabaseDump]
     stopped: list[str]
     watched: list[str]
+    ban: str = UNIT
 
     @property
     def node(self) -> str:
@@ -93,7 +95,8 @@ def plan_backup(
     """Return the plan for the node on which the disks are mounted. Raises errors.Failed."""
     situation, site = view.situation, layout.read_site_list(machine)
     status, stopped = situation.status, resources.services if stop else []
-    if situation.cib.by_id(layout.RESTORE_BAN) is not None:
+    restore_ban = layout.ban_name(situation.cib, layout.RESTORE_BAN, view.service.server)
+    if situation.cib.by_id(restore_ban) is not None:
         raise errors.Failed(
             "a restore is unfinished, so the data may be incomplete",
             remedy="continue it with 'mailha restore'",
@@ -112,11 +115,14 @@ def plan_backup(
         if name not in dependents and situation.here in status.places.get(name, ()):
             watched.append(name)
     points = layout.mount_points(machine, resources.disks, site)
-    paths = layout.paths(machine, resources.members, site, points)
+    paths = layout.paths(machine, resources.members, site, points, resources.foreign)
     databases = layout.databases(machine, resources.members, site)
-    described = Description(situation.here, machine.clock.wall(), paths, points, is_stopped=stop)
+    described = Description(situation.here, machine.clock.wall(), paths, points)
+    # If a database keeps running, a restore must load its dump.
+    described.is_stopped = stop and not resources.unstoppable
     described.dumps = {database.name: "" for database in databases}
-    return BackupPlan(described, databases, stopped, watched)
+    ban = layout.ban_name(situation.cib, UNIT, view.service.server)
+    return BackupPlan(described, databases, stopped, watched, ban)
 
 
 class Backup:
@@ -190,7 +196,7 @@ class Backup:
         """Run the cleanup service. Its unit name also acts as a lock against a second backup."""
         cleanup = (
             ["systemctl", "stop", f"{UNIT}-*.scope"],
-            [CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{UNIT}"/>'],
+            [CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{self._plan.ban}"/>'],
             ["rm", "-rf", DIRECTORY],
         )
         if self._is_cleanup_service_running():
@@ -279,7 +285,7 @@ class Backup:
                 "--scope",
                 "constraints",
                 "--xml-text",
-                layout.ban(stopped, clock.wall() + BAN_DURATION),
+                layout.ban(stopped, clock.wall() + BAN_DURATION, self._plan.ban),
             ],
             QUERY_TIMEOUT,
         )
@@ -369,7 +375,7 @@ class Backup:
                     CIBADMIN,
                     "--modify",
                     "--xml-text",
-                    layout.ban_end(self._machine.clock.wall() + BAN_DURATION),
+                    layout.ban_end(self._machine.clock.wall() + BAN_DURATION, self._plan.ban),
                 ],
                 QUERY_TIMEOUT,
             )

@@ -103,6 +103,11 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
             "the new machine with its name and addresses; to replace only a disk below DRBD, "
             "add --disk",
         )
+    if view.service.has_buddies:
+        raise errors.Failed(
+            "nothing was changed, because this cluster has several mail servers",
+            remedy=MANUAL_REMEDY,
+        )
     if view.active != here:
         raise errors.Failed(
             f"{here} is not the active node",

@@ -37,13 +37,14 @@ _COMPLETE = "complete"
 
 
 class PairRestore(Restore):
-    """A restore on the node that has the mail disks."""
+    """A restore on the node that has the mail disks. server: the value of --server."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, server: str = "") -> None:
         super().__init__(machine)
-        self._view = view = roles.read_view(machine)
+        self._view = view = roles.select_server(roles.read_view(machine), server)
         self._cib, self._cluster = view.situation.cib, Cluster(self.node)
         self._resources = layout.resources(self._cib, view.service.server)
+        self._ban = layout.ban_name(self._cib, layout.RESTORE_BAN, view.service.server)
         self._stopped = [*self._resources.services, *self._resources.jobs]
         node = layout.node_with_disks(view.situation.status, self._resources.disks)
         if node != view.situation.here:
@@ -107,7 +108,8 @@ class PairRestore(Restore):
             )
 
     def _require_stoppable(self) -> None:
-        layout.require_stoppable(self._cluster.status(), self._view.service.server, self._stopped)
+        for name in (self._view.service.server, *self._resources.unstoppable):
+            layout.require_stoppable(self._cluster.status(), name, self._stopped)
         if units.running(self.node, [f"{layout.UNIT}.service"]):
             raise errors.Failed(
                 "a backup is running",
@@ -116,6 +118,10 @@ class PairRestore(Restore):
 
     def _require_same_site(self, saved: ExtractedBackup, restored: list[str]) -> None:
         remedy = "restore it on a fresh machine, and copy what you need from there"
+        if not restored and self._view.service.has_buddies:
+            raise errors.Failed(
+                f"this is no backup of {self._view.service.group}", remedy="check --server"
+            )
         if not restored:
             raise errors.Failed("the backup has no directory of this pair", remedy=remedy)
         present = layout.databases(self.machine, self._resources.members, self._site)
@@ -148,7 +154,7 @@ class PairRestore(Restore):
         def complete() -> None:
             newer = saved.newer_products(self.machine)
             for name, product in in_cluster(self._cib).items():
-                if product in newer:
+                if product in newer and name in self._stopped:
                     release.accept(self.machine, name, newer[product])
             self._hold_queue()
 
@@ -183,7 +189,7 @@ class PairRestore(Restore):
             return str(error)
         try:
             if self.may_have_served():
-                self._cluster.delete("rsc_location", layout.RESTORE_BAN)
+                self._cluster.delete("rsc_location", self._ban)
                 return f"{error}. The pair has the restored data; 'mailha restore' finishes"
             self._require_disks()
             self.record.is_undoing = True
@@ -203,7 +209,7 @@ class PairRestore(Restore):
             self._require_stoppable()
             self.record.done.append(_BANNED)
             self.save()
-            self._cluster.add_constraint(layout.restore_ban(self._stopped))
+            self._cluster.add_constraint(layout.restore_ban(self._stopped, self._ban))
             transitions.wait_for(self.node, self._stopped)
             for name in filter(self._cluster.status().places.get, self._stopped):
                 raise errors.Failed(f"'{name}' did not stop", remedy="'mailha why' shows the cause")
@@ -235,7 +241,7 @@ class PairRestore(Restore):
         for name in {failure.resource for failure in self._cluster.status().failures}:
             if name in self._stopped:  # the previous data may have caused the failure
                 self._cluster.resource(name, "--cleanup")
-        self._cluster.delete("rsc_location", layout.RESTORE_BAN)
+        self._cluster.delete("rsc_location", self._ban)
         members = self._resources.members
         transitions.wait_for(self.node, self._stopped, [member.identifier for member in members])
         is_disabled = any(member.is_stopped for member in members if member.identifier == server)

@@ -20,7 +20,7 @@ from mailha.node.packages import Version
 from mailha.pair.node import Node, local
 from mailha.pair.waiting import wait_until
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
-from mailha.products.catalog import in_cluster, mail_servers
+from mailha.products.catalog import in_cluster
 from mailha.services import release
 from mailha.site.backup.layout import read_site_list
 from mailha.site.docker import engine
@@ -35,7 +35,8 @@ from mailha.tasks.update.steps import DIFFERENCES, is_sync_paused, require_spare
 from mailha.tasks.update.upgrades import InstalledVersion, UpgradeOffer
 
 MANUAL_REMEDY = (
-    "update each node by hand, between 'mailha maintenance on' and 'mailha maintenance off'"
+    "update each node by hand, between 'mailha maintenance on' and 'mailha maintenance off': see "
+    "'Updates by hand' in /usr/share/doc/mailha/docs/update.md"
 )
 
 _disturbs_mail = matcher(
@@ -188,8 +189,7 @@ def require_pair(view: View) -> str:
             "BlueMind needs its own setup wizard after each update",
             remedy="follow 'Updating BlueMind' in 'man mailha-bluemind'",
         )
-    members = {member.identifier for member in view.service.members}
-    if any(server.identifier not in members for server in mail_servers(situation.cib)):
+    if view.service.has_buddies:
         raise errors.Failed(
             "this cluster has several mail servers, so no node is the standby", remedy=MANUAL_REMEDY
         )
