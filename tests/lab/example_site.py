@@ -3,11 +3,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 
+import pytest
+from failover import mail
 from failover.products import bluemind, buddies, kopano
 from journeys import succeed
-from mirrored import LONG_TIMEOUT, other, task
+from mirrored import LONG_TIMEOUT, REPLY_TIMEOUT, other, task
 from restoring import ARCHIVE, DIRECTORY, documented
 from twonode.lab import LabError
 from waiting import wait_for
@@ -23,10 +26,21 @@ READERS = {
 }
 
 
+@contextlib.contextmanager
+def under_load(cluster, per_second=0.5):
+    """Send messages to each server of a running cluster, and yield its ExampleSite."""
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr(mail, "ANSWER_LIMIT", REPLY_TIMEOUT)
+        site = ExampleSite(cluster, per_second)
+        yield site
+        for sender in site.senders:
+            sender.finish(0)
+
+
 class ExampleSite:
     """Of the two buddies, the tasks select the first, which is not mailha's default."""
 
-    def __init__(self, cluster, per_second=0.5):
+    def __init__(self, cluster, per_second):
         self.cluster, self.lab, self.name = cluster, cluster.lab, cluster.product.name
         self.selection = ["--server", "server1"] if self.name == "buddies" else []
         self.senders = cluster.product.senders(cluster.connect)
@@ -60,10 +74,6 @@ class ExampleSite:
 
             wait_for(f"all {len(wanted)} messages", are_stored)
             print(f"{len(wanted)} messages acknowledged, none lost")
-
-    def finish(self):
-        for sender in self.senders:
-            sender.finish(0)
 
     def require_backup(self):
         """Assert that the same backup command runs its program on the active node alone."""

@@ -17,10 +17,10 @@ from bare_machines import drill, install_again, start_ssh, wait_for_end_of_fenci
 from bluemind.layout import USERS as BLUEMIND_USERS
 from conftest import SUITE, keep
 from drbd_pair import shows
-from example_site import ExampleSite
+from example_site import under_load
 from failover.cluster import Cluster
 from failover.products import bluemind, buddies, kopano
-from journeys import repeat_until_success, succeed
+from journeys import succeed
 from kopano.provision import USERS as KOPANO_USERS
 from mirrored import other, task
 from newer_packages import add_repository, packages, publish
@@ -67,12 +67,17 @@ def site(image, request):
     cluster = Cluster(product, f"t{os.getpid()}-et", SUITE, as_shipped=True)
     with keep(cluster.lab):
         cluster.up()
-        cluster.guard()
-        for node in cluster.nodes:
-            start_ssh(cluster.lab, node)
-        site = ExampleSite(cluster)
-        yield site
-        site.finish()
+        with under_load(cluster) as site:
+            yield site
+
+
+def finish_installation(site, node):
+    start_ssh(site.lab, node)
+    runbooks.run(site.lab, node, "replace.guards", PAGES[site.name])
+    if site.name == "kopano":
+        sh(site.lab, node, "mailha guards on mysqld")
+    if site.name == "buddies":  # Debian's Cyrus depends on an MTA
+        sh(site.lab, node, "echo 'inet_interfaces = loopback-only' >/etc/postfix/main.cf")
 
 
 def require_sound(site):
@@ -91,8 +96,11 @@ def with_login(lab, node, *arguments):
 
 
 def test_status_names_the_node_of_each_server(site):
-    repeat_until_success(site.lab, "bob", "status", "--probe")
-    output = succeed(site.lab, "bob", "status")
+    for node in site.cluster.nodes:
+        finish_installation(site, node)
+    result = task(site.lab, "bob", "status", "--probe")
+    output = words(result)
+    assert result.returncode == (0 if site.name == "bluemind" else 3), "the others have no MTA"
     assert "alice can take over" in output and f"is running on {site.roles()[0]}" in output
 
 
@@ -211,7 +219,7 @@ def test_replace_names_its_runbook(site):
     install_again(lab, new)
     follow(new, "replace.join")
     lab.wait_online()
-    follow(new, "replace.guards")
+    finish_installation(site, new)
     follow(node, "replace.fence")
     wait_for_end_of_fencing(lab, new)
     wait_for("the new node", lambda: new in site.cluster.state(node).online)

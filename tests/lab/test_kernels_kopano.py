@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""examples/kopano-drbd on a real DRBD survives a power cut.
+"""examples/kopano-drbd on a real DRBD survives a power cut, and its tasks work afterwards.
 
 Kopano's services are the stand-in; MariaDB is real. Messages arrive during the test, and no
 acknowledged message may be missing at its end.
@@ -13,6 +13,8 @@ import pytest
 
 from bare_machines import booted
 from conftest import keep
+from drbd_pair import slow_down_operations
+from example_site import under_load
 from failover.cluster import Cluster
 from failover.product import NodeFile
 from failover.products import kopano
@@ -30,7 +32,7 @@ ON_BOTH = """sed -i -e 's/ token: .*/ token: 10000/' \
     -e 's/ knet_ping_timeout: .*/ knet_ping_timeout: 1666/' /etc/corosync/corosync.conf
 systemctl restart corosync pacemaker
 vgcreate --yes data /dev/ubdb
-lvcreate --yes --name mysql --size 256M data; lvcreate --yes --name kopano --size 128M data
+lvcreate --yes --name mysql --size 512M data; lvcreate --yes --name kopano --size 128M data
 drbdadm create-md all; drbdadm up all"""
 ON_BOB = """drbdadm wait-connect all; drbdadm new-current-uuid --clear-bitmap all
 drbdadm primary all"""
@@ -40,7 +42,7 @@ class KopanoOnDrbd(kopano.Kopano):
     """Kopano with two logical volumes on each node."""
 
     example = "kopano-drbd"
-    disks = {"mail": 400}
+    disks = {"mail": 660}
     differences = {old: new for old, new in kopano.Kopano.differences.items() if "ip=" in old}
 
     def provision(self, node, disk, plan):
@@ -73,9 +75,12 @@ def cluster(image):
         lab.wait_online(LONG_TIMEOUT)
         disable_throttling(lab)
         cluster.load("alice")
+        slow_down_operations(lab)
         wait_for_both_copies(lab)
         wait_for("Kopano", lambda: cluster.state().only_place(kopano.KOPANO), timeout=LONG_TIMEOUT)
         cluster.guard()
+        for node in lab.plan.nodes:
+            lab.execute(node, ["mailha", "guards", "on", kopano.DATABASE], timeout=60)
         yield cluster
 
 
@@ -90,3 +95,22 @@ def traffic(cluster, monkeypatch):
 
 def test_node_failure_loses_no_message(cluster, traffic):
     traffic.cut_power(cluster.lab, active(cluster.lab))
+
+
+@pytest.fixture(scope="module")
+def site(cluster):
+    # The tests ask DRBD itself for its roles.
+    cluster.resources = [name for name in cluster.resources if not name.startswith("drbd_")]
+    with under_load(cluster, per_second=0.2) as site:
+        yield site
+
+
+def test_backup_works_after_a_switchover(site):
+    wait_for_both_copies(site.lab)
+    site.switch_over()
+    site.require_backup()
+
+
+def test_restore_works_after_a_maintenance(site):
+    site.maintain(wait_for_both_copies(site.lab))
+    site.back_up_and_restore()

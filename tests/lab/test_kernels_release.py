@@ -19,9 +19,11 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
 # On these machines, each package adds several seconds to the upgrade.
 SLIM = """
 export DEBIAN_FRONTEND=noninteractive SYSTEMD_OFFLINE=1
+printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d
 apt-get --yes -o APT::AutoRemove::RecommendsImportant=0 -o APT::AutoRemove::SuggestsImportant=0 \\
     purge --autoremove pcs crmsh fence-agents python3-pytest python3-hypothesis man-db groff-base \\
     strace mariadb-server apache2 curl openipmi python3-pymysql dovecot-mysql dovecot-managesieved
+rm /usr/sbin/policy-rc.d
 echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/lab
 """
 
