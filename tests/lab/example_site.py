@@ -10,11 +10,11 @@ import pytest
 from failover import mail
 from failover.products import bluemind, buddies, kopano
 from journeys import succeed
-from mirrored import LONG_TIMEOUT, REPLY_TIMEOUT, other, task
-from restoring import ARCHIVE, DIRECTORY, documented
+from mirrored import LONG_TIMEOUT, REPLY_TIMEOUT, other
+from restoring import ARCHIVE, DIRECTORY, extract, save
 from twonode.lab import LabError
 from waiting import wait_for
-from whole_sites import sh, tar_succeeded
+from whole_sites import sh
 
 READERS = {
     "kopano": [kopano.by_pop3],
@@ -96,17 +96,19 @@ class ExampleSite:
         succeed(self.lab, node, "maintenance", "off", "--yes")
         assert self.roles()[1] == node
 
-    def back_up_and_restore(self, *options, damage=lambda node: None):
-        """Assert that a restore turns the mail back to the backup, and no further."""
+    def back_up_and_restore(self, *options, damage=lambda node: node):
+        """Assert that a restore turns the mail back to the backup, and no further.
+
+        damage: returns the node that has the disks afterwards.
+        """
         node, began = self.roles()[0], time.time()
         self.require_all()  # a restore does not bring back the queue
-        tar = ["tar", "--acls", "--xattrs", "-cf", ARCHIVE]
-        assert tar_succeeded(task(self.lab, node, "backup", *self.selection, *options, "--", *tar))
-        sh(self.lab, node, documented("tar --extract"))
+        archive = save(self.lab, node, *self.selection, *options)
         self.flows()
         newer = self.senders[0].receipts[-1].message_id
         self.require_all()
-        damage(node)
+        node = damage(node)
+        extract(self.lab, node, archive)
         succeed(self.lab, node, "restore", *self.selection, "--yes", DIRECTORY)
         for receipt in self.senders[0].acknowledged_since(began):
             self._set_aside.add(receipt.message_id)

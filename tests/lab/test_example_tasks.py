@@ -131,6 +131,7 @@ def test_restore_turns_back_only_its_own_server(site):
         sh(site.lab, node, DAMAGE_DATABASE)
         shows(site.lab, node, "crm_mon -1f | grep -c 'mysqld.*fail-count=1000000'", "2")
         sh(site.lab, node, "crm_resource --wait")
+        return site.cluster.state().only_place("kopano_fs")
 
     if site.name == "buddies":
         job = runbooks.from_document("cyrus-buddies.md", "mailha backup")

@@ -9,11 +9,13 @@ import drbd_records
 import pytest
 from cli_machine import call, node
 from scripted_node import ScriptedNode
+from test_shell_guards import Shell
 
 from mailha.common import errors
 from mailha.products.product import Volume
 from mailha.site import disks
 from mailha.tasks.grow import plan as grow
+from mailha.tasks.grow.steps import WHILE_MOUNTED
 
 M, G = 1 << 20, 1 << 30
 MIRRORED, SHARED = Volume("/dev/drbd0", "/mail", ["/var/vmail"]), Volume("/dev/san", "/san", [])
@@ -172,6 +174,13 @@ def test_shared_volume_does_not_grow_beyond_the_lun_of_the_standby():
     bob.outputs["test -b"] = errors.Failed("no such device")
     with pytest.raises(errors.Failed, match="not active on bob.*lvextend --resizefs"):
         titles(alice, bob, volumes=[SHARED])
+
+
+def test_file_system_is_resized_only_while_it_is_mounted(tmp_path):
+    sh = Shell(tmp_path)
+    assert sh.run(WHILE_MOUNTED, sh.top, "act") == 1 and not sh.calls
+    assert sh.run(WHILE_MOUNTED, "missing", "act") != 0 and not sh.calls
+    assert sh.run(WHILE_MOUNTED, "/proc", "pwd") == 0 and sh.out == "/proc\n"
 
 
 def test_multipath_map_that_did_not_grow_stops_the_task():

@@ -13,7 +13,6 @@ from mailha.products import dumps
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.site import devices
 from mailha.steps import apt, disk, watchdog
-from mailha.tasks.grow.steps import WHILE_MOUNTED
 from mailha.tasks.setup import move
 from mailha.tasks.setup.steps import postfix, rehearsal, returning, sbd, single, transfer
 from mailha.tasks.update import installing
@@ -61,12 +60,6 @@ class Shell:
 @pytest.fixture
 def sh(tmp_path):
     return Shell(tmp_path)
-
-
-def test_file_system_is_resized_only_while_it_is_mounted(sh):
-    assert sh.run(WHILE_MOUNTED, sh.top, "act") == 1 and not sh.calls
-    assert sh.run(WHILE_MOUNTED, "missing", "act") != 0 and not sh.calls
-    assert sh.run(WHILE_MOUNTED, "/proc", "pwd") == 0 and sh.out == "/proc\n"
 
 
 def test_disk_that_cannot_be_mounted_is_not_listed_as_empty(sh):

@@ -110,7 +110,6 @@ def load_resources(pair):
     "step, event, reason",
     [
         ("TakeOut on alice", fail_over, "bob must stay in service"),
-        ("Reboot on bob", fail_over, "bob must stay in service"),
         ("Reboot on bob", lose_vote, "would lose quorum"),
     ],
 )

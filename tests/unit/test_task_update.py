@@ -41,6 +41,20 @@ def test_site_is_updated_without_a_switchover():
     assert pair.alice.boots == pair.bob.boots == 0
 
 
+def test_node_to_which_the_mail_has_moved_is_not_rebooted():
+    pair = offering("pacemaker")
+
+    def fail_over(kind, text):
+        if text == "before Reboot on bob":
+            pair.bob.execute(*"crm_attribute --node bob --name standby --update off".split())
+            pair.cluster.leave(pair.alice)
+            pair.cluster.join(pair.alice)
+
+    pair.at_moment = fail_over
+    assert "bob must stay in service" in pair.run(UPDATE).err
+    assert pair.cluster.active == "bob" and pair.bob.boots == 0
+
+
 @pytest.mark.extended
 def test_interrupted_update_is_continued_and_reboots_each_node_once():
     packages = ("postfix", "pacemaker")
