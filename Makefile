@@ -35,7 +35,8 @@ version := $(shell sed -n 's/^__version__ = "\(.*\)"/\1/p' lib/mailha/__init__.p
 agents := $(notdir $(wildcard agents/*))
 programs := $(wildcard fence/* bin/*)
 units := $(wildcard units/*.service units/*.timer units/*.d/*.conf)
-modules := $(shell cd lib && find mailha -name '*.py' -o -name '*.xml' -o -name py.typed | sort)
+modules := $(shell cd lib && find mailha -name '*.py' -o -name '*.sh' -o -name '*.xml' \
+    -o -name py.typed | sort)
 documents := $(shell find examples docs -type f | sort)
 pages := $(patsubst man/%.in,%,$(wildcard man/*.8.in))
 

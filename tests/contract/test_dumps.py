@@ -27,8 +27,8 @@ verb, name = sys.argv[1:]
 if verb == "dump":
     site = Contents("mail", units=[SiteUnit(name + ".service", "services", True)])
     [dump] = layout.databases(Machine(), [], site)
-    variables = dict(os.environ, HOME="/root", file=dump.file, instance=name.partition("@")[2])
-    sys.exit(subprocess.run(["sh", "-euc", dump.script], env=variables).returncode)
+    variables = dict(os.environ, HOME="/root", file=dump.file)
+    sys.exit(subprocess.run(dump.command, env=variables).returncode)
 restore = record.Restore(Machine())
 place = record.DataPlace("/var/lib", "/var/lib", "/", "/var/lib")
 restore.record = record.RestoreRecord("", "", [], "", places=[place])

@@ -86,7 +86,8 @@ def expected_files() -> Dict[str, int]:
     for folder in ("fence", "bin"):
         files.update({f"/usr/sbin/{path.name}": 0o755
                       for path in (CHECKOUT / folder).iterdir() if path.is_file()})
-    for path in (*(CHECKOUT / "lib/mailha").rglob("*.py"), *CHECKOUT.glob("lib/mailha/metadata/*")):
+    for path in (*(CHECKOUT / "lib/mailha").rglob("*.py"), *CHECKOUT.glob("lib/mailha/metadata/*"),
+                 *CHECKOUT.glob("lib/mailha/**/*.sh")):
         files[f"{LIBRARY}/{path.relative_to(CHECKOUT / 'lib/mailha')}"] = 0o644
     files["/usr/share/bash-completion/completions/mailha"] = 0o644
     files[f"{LIBRARY}/py.typed"] = 0o644

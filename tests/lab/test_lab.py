@@ -364,6 +364,8 @@ def assert_package_is_installed(lab: Lab, node: str) -> None:
     owners = sh(f"find {' '.join(PLACES)} -type f ! -name '*.pyc' -exec dpkg -S {{}} +")
     assert sorted(line.partition(": ")[2] for line in owners.splitlines()) == sorted(files)
     checkout = [*package.CHECKOUT.glob("lib/mailha/**/*.py"),
+                *package.CHECKOUT.glob("lib/mailha/**/*.sh"),
+                package.CHECKOUT / "lib/mailha/py.typed",
                 *package.CHECKOUT.glob("lib/mailha/metadata/*.xml")]
     assert {f"{PLACES[1]}/{path.relative_to(package.CHECKOUT / 'lib/mailha')}"
             for path in checkout} == {path for path in files if path.startswith(PLACES[1] + "/")}

@@ -78,5 +78,5 @@ def test_dump_asks_only_the_process_of_the_service(cgroup, is_used):
     program = Program("/usr/sbin/slapd", arguments=["slapd", "-f", "/etc/x.conf"])
     machine.processes.run(program, cgroup=cgroup)
     kind = dumps.kind_of("slapd")
-    script = dumps.dump_script(machine, kind, "slapd.service", ["pacemaker.service"])
-    assert ("/etc/x.conf" in script) == is_used
+    command = dumps.client_command(machine, kind, "dump", "slapd", ["pacemaker.service"])
+    assert ("options=-f /etc/x.conf" in command) == is_used

@@ -18,7 +18,6 @@ import pytest
 from mailha.common import errors
 from mailha.node import packages
 from mailha.node.machine import Machine
-from mailha.pair.node import shell
 from mailha.services import release
 from mailha.site.backup.layout import DIRECTORY
 from mailha.steps import runner
@@ -245,7 +244,7 @@ def test_private_data_stay_private_when_they_are_set_aside(saved, tmp_path):
 def test_database_outside_the_restored_data_is_not_emptied(saved, tmp_path, monkeypatch):
     exchange = Exchange(saved, tmp_path / "disk")
     exchange.record.dumps = ["mariadb"]
-    kind = databases.kind_of("mariadb")._replace(locate=f"echo {tmp_path}", load="false")
+    kind = databases.kind_of("mariadb")._replace(script=f"[ $1 = locate ] && echo {tmp_path}")
     monkeypatch.setattr(databases, "kind_of", lambda name: kind)
     with pytest.raises(errors.Failed, match="has not come from the backup"):
         exchange.finishes()
@@ -256,7 +255,7 @@ def test_script_does_not_empty_a_database_for_the_dump_of_another(tmp_path, name
     files = {"PG_VERSION": "15", "ibdata1": "data"}
     fill(tmp_path, files)
     variables = {"PATH": os.defpath, "origin": f"{tmp_path}/other", "options": "", "instance": ""}
-    command = shell(databases.kind_of(name).load, str(tmp_path))
+    command = databases.kind_of(name).command("load", str(tmp_path))
     result = subprocess.run(command, cwd=tmp_path, env=variables, input=b"", capture_output=True)
     assert result.returncode == 1 and b"the dump is of the server in" in result.stderr
     assert tree(tmp_path) == files

@@ -208,10 +208,10 @@ def test_apt_does_not_run_on_a_node_that_could_not_be_prepared(sh, role, failing
     assert failing or own_policy.read_text() == "exit 0"
 
 
-@pytest.mark.parametrize("name", ["mariadb", "postgresql"])
+@pytest.mark.parametrize("name", ["mariadb", "postgresql", "redis"])
 def test_dump_of_another_server_deletes_nothing(sh, name):
-    (dump,) = [dump for dump in dumps.DUMPS if dump.name == name]
+    command = dumps.kind_of(name).command("load", ".")
     table = sh.write("data/table")
-    assert sh.run(f"cd data\n{dump.load}", ".", origin="/other", options="", instance="") == 1
+    assert sh.run('cd data; "$@"', *command, origin="/other", options="", instance="") == 1
     assert "the dump is of the server in /other" in sh.err and sh.err.count("\n") == 1
     assert list(table.parent.iterdir()) == [table]

@@ -9,6 +9,6 @@ removal   refuses the removal of resource agents that are in use
 counters  the counters of a mail store, which a restore must not turn back
 start_needs  what a server needs only at its start; config_tests has the servers' own tests
 programs  the table of programs that need only configuration changes
-dumps     how each database is dumped and loaded; database_servers finds the server that is meant
+dumps/    how each database is dumped and loaded; database_servers finds the server that is meant
 single_daemon  the agent that mailha.validation builds for a daemon of another author
 """

@@ -22,7 +22,6 @@ from mailha.products.programs.others import (
     OTHER_MTAS,
     POSTGRESQL,
     REDIS,
-    REDIS_CLIENT,
 )
 from mailha.products.programs.postfix import (
     CHANGE_RELAY_ORIGIN,
@@ -52,7 +51,6 @@ __all__ = [
     "Loss",
     "POSTFIX",
     "Program",
-    "REDIS_CLIENT",
     "STANDBY_EXIM",
     "STANDBY_POSTFIX",
     "STANDBY_POSTFIX_FILE",

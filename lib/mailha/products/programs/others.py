@@ -21,10 +21,9 @@ CYRUS = Program(
     ],
 )
 
-REDIS_CLIENT = """\
-config=$(ls -U ${own_config-} \\
-    ${instance:+/etc/redis/redis-$instance.conf /etc/valkey/valkey-$instance.conf} \\
-    /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null | head -n 1)
+_REDIS_CLIENT = """\
+config=$(ls -U /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null |
+    head -n 1)
 setting() { sed -n "s/^$1  *//p" "${config:-/dev/null}" | tail -n 1 | tr -d '"\\r'; }
 password=$(setting requirepass); socket=$(setting unixsocket); port=$(setting port)
 [ -z "$password" ] || export REDISCLI_AUTH="$password"
@@ -32,13 +31,13 @@ client="$(command -v redis-cli || command -v valkey-cli || echo false) -p ${port
 [ -z "$socket" ] || client="$client -s $socket"
 """
 """The first lines of a Redis script. They set $config to the configuration file, and $client to the
-command that talks to the server. $own_config may name the file that the unit uses.
+command that talks to the server.
 """
 
 REDIS = Program(
     units=("redis*.service", "valkey*.service"),
     files=("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf"),
-    begin=REDIS_CLIENT,
+    begin=_REDIS_CLIENT,
     settings=[
         Setting(
             "redis-journal",

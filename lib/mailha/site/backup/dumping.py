@@ -10,7 +10,6 @@ from mailha.common import errors
 from mailha.node import space
 from mailha.node.commands import ENVIRONMENT, ChildResult, describe_exit
 from mailha.node.machine import Machine
-from mailha.pair.node import shell
 from mailha.site.backup.layout import QUERY_TIMEOUT, DatabaseDump
 
 MIN_FREE_BYTES = 2 << 30
@@ -33,13 +32,8 @@ def dump(
     [disk] = space.measure(machine, [directory], QUERY_TIMEOUT)
     reserve = min(MIN_FREE_BYTES, (disk.used + disk.free) // 10)
     max_bytes = max(0, disk.free - reserve)
-    environment = {
-        **ENVIRONMENT,
-        "HOME": os.path.expanduser("~root"),
-        "file": file,
-        "instance": database.name.partition("@")[2],
-    }
-    command = ["prlimit", "--core=0", f"--fsize={max_bytes}", *shell(database.script)]
+    environment = {**ENVIRONMENT, "HOME": os.path.expanduser("~root"), "file": file}
+    command = ["prlimit", "--core=0", f"--fsize={max_bytes}", *database.command]
     try:
         result = run(command, environment)
         if not max_bytes or os.path.exists(file) and os.path.getsize(file) >= max_bytes:

@@ -19,7 +19,7 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products.catalog import of_resource
 from mailha.products.database_servers import PACEMAKER
-from mailha.products.dumps import DUMPS, dump_script, kind_of
+from mailha.products.dumps import DUMPS, client_command, kind_of
 from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
@@ -73,12 +73,12 @@ class DatabaseDump(NamedTuple):
     """A database to dump.
 
     name: the name of its unit or resource.
-    script: the shell script that writes the dump file.
+    command: writes the dump to the path in the environment variable "file".
     """
 
     name: str
     file: str
-    script: str
+    command: list[str]
 
 
 def group_members(cib: Cib, server: str) -> set[str]:
@@ -234,7 +234,7 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
                 names = [dump.name]
                 others = [PACEMAKER, f"{resource.value('unit').removesuffix('.service')}.service"]
         result += [DatabaseDump(name, f"{DIRECTORY}/{name}.{dump.suffix}",
-                                dump_script(machine, dump, f"{name}.service", others))
+                                client_command(machine, dump, "dump", name, others))
                    for name in names]
     return result
 

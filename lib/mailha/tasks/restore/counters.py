@@ -20,7 +20,6 @@ from typing import Iterator
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.pair.copying import COPY_TIMEOUT
-from mailha.pair.node import shell
 from mailha.products import counters, dumps
 from mailha.products.bluemind import counters as bluemind
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
@@ -41,7 +40,7 @@ from mailha.tasks.restore.record import DataPlace, Restore, RestoredFile
 
 _FILES = {kind.name: kind for kind in (*dovecot.FILES, cyrus.COUNTER_FILE)}
 
-_IN_BLUEMIND = f"database={bluemind.DATABASE}\n"
+_IN_BLUEMIND = f"database={bluemind.DATABASE}"
 
 MAX_DEPTH = 100
 """Deeper directories are not searched, because each level costs time for each file below it."""
@@ -81,13 +80,12 @@ def undo_warning() -> str:
 def steps_before_stop(restore: Restore, saved: ExtractedBackup) -> list[Step]:
     """Return the steps that ask a running pair for its counters."""
 
-    def ask(name: str, script: str, query: str) -> None:
+    def ask(name: str, query: str) -> None:
         kind = dumps.kind_of(name)
         assert kind is not None
-        client = kind._replace(script=script)
-        variables = [f"HOME={os.path.expanduser('~root')}", f"instance={name.partition('@')[2]}"]
-        script = dumps.dump_script(restore.machine, client, f"{name}.service", [PACEMAKER])
-        output = restore.node.run(["env", *variables, *shell(script)], stdin=query)
+        command = dumps.client_command(restore.machine, kind, "query", name, [PACEMAKER])
+        home = f"HOME={os.path.expanduser('~root')}"
+        output = restore.node.run(["env", home, _IN_BLUEMIND, *command], stdin=query)
         restore.record.counters.update(counters.parse(output))
 
     def note() -> str:
@@ -95,11 +93,11 @@ def steps_before_stop(restore: Restore, saved: ExtractedBackup) -> list[Step]:
         if name := _kopano_database(saved):
             with contextlib.suppress(errors.Failed):
                 query = _kopano_store(restore, saved).sql(kopano.QUERY)
-                ask(name, dumps.QUERY_RUNNING_MARIADB, query)
+                ask(name, query)
             return ""
         for name in _bluemind_databases(saved):
             with contextlib.suppress(errors.Failed):
-                ask(name, _IN_BLUEMIND + dumps.QUERY_RUNNING_POSTGRESQL, bluemind.QUERY)
+                ask(name, bluemind.QUERY)
         return _raise_copies(restore, saved)
 
     return [restore.step("note counters", "read the present counters", note)]
@@ -270,11 +268,11 @@ def _raise_bluemind(restore: Restore, saved: ExtractedBackup) -> str:
         if BLUEMIND.installed_version(restore.machine, QUERY_TIMEOUT).release < (5, 0):
             return ""  # its table only mirrors Cyrus
     statements = bluemind.raising(restore.record.counters, _age(restore, saved))
-    script, names = _IN_BLUEMIND + dumps.CHANGE_STOPPED_POSTGRESQL, _bluemind_databases(saved)
+    names = _bluemind_databases(saved)
     problems = []
     for name in names:
         try:
-            command = databases.as_owner(restore, saved, name, script)
+            command = ["env", _IN_BLUEMIND, *databases.as_owner(restore, saved, name, "change")]
             restore.node.run(command, stdin=statements, timeout=COPY_TIMEOUT)
         except errors.Failed as error:
             problems.append(f"cannot raise BlueMind's counters {error.reason}")
@@ -306,7 +304,7 @@ def _raise_kopano(restore: Restore, saved: ExtractedBackup) -> str:
     name, seen = _kopano_database(saved), dict(restore.record.counters)
     try:
         store = _kopano_store(restore, saved)
-        command = databases.as_owner(restore, saved, name, dumps.QUERY_STOPPED_MARIADB)
+        command = databases.as_owner(restore, saved, name, "change")
         output = restore.node.run(command, stdin=store.sql(kopano.QUERY), timeout=COPY_TIMEOUT)
         next_file = kopano.highest_file_number(store.attachments) + 1
         seen[kopano.FILE_NUMBERS] = max(next_file, seen.get(kopano.FILE_NUMBERS, 0))

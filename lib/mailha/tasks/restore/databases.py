@@ -7,7 +7,7 @@ import os
 
 from mailha.common import errors
 from mailha.pair.copying import COPY_TIMEOUT
-from mailha.pair.node import CommandFailed, shell
+from mailha.pair.node import CommandFailed
 from mailha.products.dumps import kind_of, load_variables
 from mailha.site.places import is_within
 from mailha.tasks.restore.extracted import OF_DISK, ExtractedBackup
@@ -18,10 +18,8 @@ _WITH_INPUT = 'file=$1; shift; exec "$@" <"$file"'
 
 def load(restore: Restore, saved: ExtractedBackup, name: str) -> str:
     """Replace the files of a database, which was running, with its dump. Return warnings."""
-    kind = kind_of(name)
-    assert kind is not None
     try:
-        command, file = as_owner(restore, saved, name, kind.load), saved.dump_file(name)
+        command, file = as_owner(restore, saved, name, "load"), saved.dump_file(name)
         output = restore.node.script(_WITH_INPUT, file, *command, timeout=COPY_TIMEOUT)
     except CommandFailed as error:
         raise errors.Failed(
@@ -31,28 +29,29 @@ def load(restore: Restore, saved: ExtractedBackup, name: str) -> str:
     return "\n".join(line for line in output.splitlines() if line.startswith("warning: "))
 
 
-def as_owner(restore: Restore, saved: ExtractedBackup, name: str, script: str) -> list[str]:
-    """Return the command that runs a script as Dump.load runs.
+def as_owner(restore: Restore, saved: ExtractedBackup, name: str, action: str) -> list[str]:
+    """Return the command for the action `load` or `change` of mailha.products.dumps.
 
     Raises CommandFailed unless all files of the database have come from the backup.
     """
     node, kind = restore.node, kind_of(name)
     assert kind is not None
     variables = load_variables(restore.machine, kind, name, saved.dump_file(name))
-    found = node.run(["env", *variables, *shell(kind.locate)]).splitlines()
+    found = node.run(["env", *variables, *kind.command("locate")]).splitlines()
     directories = list(dict.fromkeys(os.path.realpath(path) for path in found))
     for directory in directories or ["its directory"]:
         if not any(_is_restored(place, directory) for place in restore.record.places):
             raise CommandFailed(f"because {directory} has not come from the backup")
     owner = node.run(["stat", "-c", "%U", directories[0]])
     command = ["runuser", "-u", owner, "--", "env", "-C", directories[0], *variables]
-    return [*command, *shell(script, *directories)]
+    return [*command, *kind.command(action, *directories)]
 
 
 def _is_restored(place: DataPlace, directory: str) -> bool:
     """Return True if a directory has only copies from the backup, and mailha's own files."""
     for path in place.spared:
         is_own = os.path.basename(path).startswith(OF_DISK)
-        if is_within(directory, [path]) or is_within(path, [directory]) and not is_own:
+        holds_foreign_path = is_within(path, [directory]) and not is_own
+        if holds_foreign_path or is_within(directory, [path]):
             return False
     return is_within(directory, [place.path])

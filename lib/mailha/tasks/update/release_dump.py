@@ -12,7 +12,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import local
 from mailha.products import database_servers
-from mailha.products.dumps import dump_script, kind_of, origin_file
+from mailha.products.dumps import client_command, kind_of, origin_file
 from mailha.products.mariadb.agent import SERVICE
 from mailha.site.backup import dumping
 from mailha.site.backup.layout import DatabaseDump
@@ -35,8 +35,8 @@ def save(machine: Machine) -> str:
     assert kind is not None
     node.make_directory(DIRECTORY, 0o700)
     # After a power cut, half a dump must not have the name of a whole one.
-    script = dump_script(machine, kind, SERVICE.unit)
-    partial = DatabaseDump(kind.name, f"{DIRECTORY}/mariadb.partial", script)
+    command = client_command(machine, kind, "dump", SERVICE.name)
+    partial = DatabaseDump(kind.name, f"{DIRECTORY}/mariadb.partial", command)
     machine.files.remove(FILE)
     umask = os.umask(0o077)
     try:
