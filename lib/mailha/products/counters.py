@@ -9,12 +9,15 @@ UID in a gap, and Cyrus's squat search needs time, so a gap between UIDs must be
 
 from __future__ import annotations
 
+import abc
 import contextlib
 import math
 import os
 import re
 import stat
-from typing import BinaryIO, Callable, Iterator, NamedTuple
+from typing import BinaryIO, Callable, Iterator, Mapping, NamedTuple, Sequence
+
+from mailha.node.machine import Machine
 
 MANUAL = "'Message numbers' in /usr/share/doc/mailha/docs/restore.md"
 
@@ -52,11 +55,56 @@ class CounterFile(NamedTuple):
 
     Both functions take the path of the file, and the server must be stopped. They raise OSError,
     and ValueError if the file is damaged or has an unknown format.
+
+    is_of_folder: False for a file that all folders of a user share.
     """
 
     name: str
     read: Callable[[str], FolderCounters]
     write: Callable[[str, FolderCounters], None]
+    is_of_folder: bool = True
+
+
+SqlRunner = Callable[[str], str]
+"""Runs statements in a database server, and returns its output. Raises errors.Failed."""
+
+
+class DatabaseCounters(abc.ABC):
+    """The counters that a mail server keeps in a database. The methods raise errors.Failed."""
+
+    product: str
+    """The name of the mail server."""
+    kind: str
+    """The name of a row of mailha.products.dumps."""
+    database: str = ""
+    """The database to connect to, if the statements cannot select it."""
+    missing_text: str
+    """A part of the error of a server that does not have this database."""
+    has_folder_files: bool
+    """True if further counters may be in a CounterFile."""
+    step: str
+    """The name of the step that raises them. The record of an unfinished restore stores it."""
+    title: str
+    """The title of that step."""
+    harm: str = ""
+    """What happens if they are not raised, beyond UIDs that are used twice."""
+
+    def choose_servers(self, names: Sequence[str]) -> Sequence[str]:
+        """Return those servers of this kind that may have the database."""
+        return names
+
+    @abc.abstractmethod
+    def read(self, machine: Machine, run: SqlRunner) -> dict[str, int]:
+        """Return the counters, by name."""
+
+    @abc.abstractmethod
+    def raise_all(
+        self, machine: Machine, run: SqlRunner, seen: Mapping[str, int], age: float
+    ) -> None:
+        """Leave a gap after each counter of the restored database.
+
+        seen: the result of read() before the restore, if it is known. age: that of the backup.
+        """
 
 
 def parse(output: str) -> dict[str, int]:

@@ -21,6 +21,7 @@ from mailha.node import packages
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
+from mailha.products.counters import CounterFile, DatabaseCounters
 from mailha.services.service import Service
 
 
@@ -141,6 +142,8 @@ class Product:
     """True if several instances may run on a node, each with its own disk."""
     certificate_options: Sequence[str] = ()
     """Regular expressions for the configuration options that specify a certificate file."""
+    counter_files: Sequence[CounterFile] = ()
+    """The files with the UIDs of its folders, which `mailha restore` raises."""
 
     # Only for setup
 
@@ -280,6 +283,10 @@ class Product:
         unknown: a list to which the checks that could not be done are added.
         """
         return {}
+
+    def database_counters(self, resources: Sequence[Resource]) -> DatabaseCounters | None:
+        """Return the counters that `mailha restore` raises in the database of its resources."""
+        return None
 
     # What `mailha setup` needs to know about the existing mail server
 

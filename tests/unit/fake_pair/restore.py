@@ -47,8 +47,7 @@ def backup(directory, ignored=()):
 @replaces(f"{RESTORE}.address.choose")
 @replaces(f"{RESTORE}.places._copy")
 @replaces(f"{RESTORE}.counters.plan")
-@replaces(f"{RESTORE}.counters._kopano_database")
-@replaces(f"{RESTORE}.counters._bluemind_databases")
+@replaces(f"{RESTORE}.counters._database_counters")
 @replaces(f"{RESTORE}.counters._raise_copies")
 @replaces(f"{RESTORE}.counters._raise_folders")
 def nothing(*arguments):

@@ -7,11 +7,15 @@ id of its container as its UIDVALIDITY (DbReplicatedMailboxesService.java).
 
 from __future__ import annotations
 
+import contextlib
 from typing import Mapping
 
+from mailha.common import errors
+from mailha.node.machine import Machine
 from mailha.products import counters
+from mailha.products.bluemind import configuration
 
-DATABASE = "bj-data"
+_PACKAGE_QUERY_TIMEOUT = 30.0
 
 _CONTAINERS = "t_container_id_seq"
 
@@ -20,6 +24,31 @@ SELECT uid_validity, max(last_uid) FROM t_mailbox_replica GROUP BY uid_validity;
 SELECT '{_CONTAINERS}', last_value FROM {_CONTAINERS};
 """
 """Prints the last UID for each UIDVALIDITY, and the last id of a container."""
+
+
+class BluemindCounters(counters.DatabaseCounters):
+    """The counters of BlueMind 5. Earlier releases count in the files of Cyrus."""
+
+    product = "BlueMind"
+    kind = "postgresql"
+    database = "bj-data"
+    missing_text = "does not exist"
+    has_folder_files = True
+    step = "bluemind"
+    title = "with BlueMind 5, raise the counters in its database"
+
+    def read(self, machine: Machine, run: counters.SqlRunner) -> dict[str, int]:
+        """Return the result of QUERY."""
+        return counters.parse(run(QUERY))
+
+    def raise_all(
+        self, machine: Machine, run: counters.SqlRunner, seen: Mapping[str, int], age: float
+    ) -> None:
+        """Raise the counters, unless the table only mirrors Cyrus."""
+        with contextlib.suppress(errors.NotInstalled):
+            if configuration.installed_version(machine, _PACKAGE_QUERY_TIMEOUT).release < (5, 0):
+                return
+        run(raising(seen, age))
 
 
 def raising(seen: Mapping[str, int], age: float) -> str:

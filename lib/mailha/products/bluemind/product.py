@@ -6,12 +6,13 @@ from __future__ import annotations
 import re
 from typing import Collection, Iterable, Sequence
 
-from mailha.cluster.cib import Cib
+from mailha.cluster.cib import Cib, Resource
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
 from mailha.products.bluemind import configuration, group, profile, units
 from mailha.products.bluemind.agent import AGENT
+from mailha.products.bluemind.counters import BluemindCounters
 from mailha.products.cyrus import index_repair
 from mailha.products.cyrus.product import storage
 from mailha.products.product import MailboxState, ManagedResource, Primitive, Product, Volume
@@ -53,6 +54,10 @@ class BluemindProduct(Product):
                   ) -> dict[str, MailboxState]:
         """Return the damaged and the repaired Cyrus mailboxes. BlueMind 5 has no Cyrus."""
         return index_repair.states(machine, cib, self.type, unknown)
+
+    def database_counters(self, resources: Sequence[Resource]) -> BluemindCounters:
+        """Return the counters in its PostgreSQL."""
+        return BluemindCounters()
 
     def databases(self, machine: Machine) -> list[str]:
         """Return the data directory of BlueMind's PostgreSQL server."""

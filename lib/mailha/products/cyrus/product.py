@@ -16,6 +16,7 @@ from mailha.products.cyrus import (config_reader, index_repair, master, saslauth
 from mailha.products.cyrus.agent import AGENT
 from mailha.products.cyrus.group import NAME
 from mailha.products.cyrus.imapd import SASLDB
+from mailha.products.cyrus.index import COUNTER_FILE
 from mailha.products.cyrus.profile import CONFIGURATION, PROGRAM_DIRECTORIES, SERVICES, USER, unit
 from mailha.products.product import (Accounts, MailboxState, ManagedResource, Primitive, Product,
                                      Volume, operations)
@@ -163,6 +164,7 @@ PRODUCT = CyrusProduct(
     directories=("/var/lib/cyrus", "/var/spool/cyrus"), resource="cyrus_imapd",
     version_service=NAME, package="cyrus-common", has_instances=True, starts=(saslauthd.UNIT,),
     certificate_options=(r"\w*tls_server_cert", r"\w*tls_cert_file"),
+    counter_files=(COUNTER_FILE,),
     new_user="'saslpasswd2 -u {realm} -c USER' on the active node; then create the mailbox "
              "as before. For details, including system accounts, see 'A user, a password' in "
              "'man mailha-cyrus'.")

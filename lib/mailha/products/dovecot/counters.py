@@ -178,7 +178,9 @@ def _write_log(path: str, counters: FolderCounters) -> None:
         file.write(_record(_HEADER_UPDATE, next_uid) + _record(_MODSEQ_UPDATE, modseq))
 
 
-LAST_VALIDITY = CounterFile("dovecot-uidvalidity", _read_last_validity, _write_last_validity)
+LAST_VALIDITY = CounterFile(
+    "dovecot-uidvalidity", _read_last_validity, _write_last_validity, is_of_folder=False
+)
 """Each new folder of a user gets the next number from this file."""
 
 FILES = (

@@ -10,7 +10,7 @@ from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.products.dovecot import doveconf
+from mailha.products.dovecot import counters, doveconf
 from mailha.products.dovecot.agent import AGENT
 from mailha.products.dovecot.doveconf import Settings
 from mailha.products.dovecot.mailserver import disk_of
@@ -73,5 +73,5 @@ PRODUCT = DovecotProduct(
     units=("dovecot.socket", SERVICE.unit), users=("vmail",),
     files=("/etc/dovecot/*.conf", "/etc/dovecot/*.ext", "/etc/dovecot/conf.d/*"),
     directories=("/var/vmail",), resource="dovecot_imapd", version_service=NAME,
-    package="dovecot-core", may_need=(MARIADB,),
+    package="dovecot-core", may_need=(MARIADB,), counter_files=counters.FILES,
     certificate_options=("ssl_cert", "(?:ssl_server_)?cert_file"))

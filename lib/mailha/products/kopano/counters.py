@@ -10,10 +10,12 @@ UIDVALIDITY (hierarchy), and the state of ActiveSync (changes, syncs, source_key
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
-from typing import Mapping, NamedTuple
+from typing import Mapping, NamedTuple, Sequence
 
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products import counters
 from mailha.products.kopano import cfg
@@ -48,13 +50,45 @@ class Store(NamedTuple):
         return f"USE {_quoted(self.database)};\n{statements}"
 
 
-def store(machine: Machine, config_dir: str) -> Store:
-    """Return where a server keeps its data. Raises FileNotFoundError and errors.Failed."""
-    settings = cfg.read(machine, f"{config_dir}/server.cfg").values()
-    return Store(
-        settings.get("mysql_database") or "kopano",
-        os.path.normpath(settings.get("attachment_path") or ATTACHMENT_PATH),
-    )
+class KopanoCounters(counters.DatabaseCounters):
+    """The counters of the server whose server.cfg is in one of some directories."""
+
+    product = "Kopano"
+    kind = "mariadb"
+    missing_text = "Unknown database"
+    has_folder_files = False
+    step = "counters"
+    title = "raise Kopano's counters, so that no file number or UID is used twice"
+    harm = "users would get the messages of other users"
+
+    def __init__(self, config_dirs: Sequence[str]) -> None:
+        self._config_dirs = config_dirs
+
+    def choose_servers(self, names: Sequence[str]) -> Sequence[str]:
+        """Return the main instance of MariaDB, which is listed first."""
+        return names[:1]
+
+    def read(self, machine: Machine, run: counters.SqlRunner) -> dict[str, int]:
+        """Return the result of QUERY."""
+        return counters.parse(run(self._store(machine).sql(QUERY)))
+
+    def raise_all(
+        self, machine: Machine, run: counters.SqlRunner, seen: Mapping[str, int], age: float
+    ) -> None:
+        """Raise the counters, also above the files that are newer than the dump."""
+        store, restored = self._store(machine), self.read(machine, run)
+        next_file = max(highest_file_number(store.attachments) + 1, seen.get(FILE_NUMBERS, 0))
+        run(store.sql(raising(restored, {**seen, FILE_NUMBERS: next_file}, age)))
+
+    def _store(self, machine: Machine) -> Store:
+        for directory in self._config_dirs:
+            with contextlib.suppress(FileNotFoundError):
+                settings = cfg.read(machine, f"{directory}/server.cfg").values()
+                return Store(
+                    settings.get("mysql_database") or "kopano",
+                    os.path.normpath(settings.get("attachment_path") or ATTACHMENT_PATH),
+                )
+        raise errors.Failed("because Kopano has no server.cfg")
 
 
 def highest_file_number(directory: str) -> int:

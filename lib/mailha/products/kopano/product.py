@@ -5,13 +5,14 @@ from __future__ import annotations
 
 from typing import Collection, Sequence
 
-from mailha.cluster.cib import Cib
+from mailha.cluster.cib import Cib, Resource
 from mailha.common import errors
 from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.kopano import cfg, installed
 from mailha.products.kopano.agent import AGENT
+from mailha.products.kopano.counters import KopanoCounters
 from mailha.products.kopano.profile import (CONFIGURATION_DIRECTORY, DATA_DIRECTORY,
                                             DEFAULT_SERVICES, SERVICES)
 from mailha.products.mariadb.product import PRODUCT as MARIADB
@@ -31,6 +32,11 @@ class KopanoProduct(Product):
     def installed_version(self, machine: Machine, timeout: float) -> Version:
         """Return the version of Kopano's server."""
         return installed.installed_version(machine, timeout)
+
+    def database_counters(self, resources: Sequence[Resource]) -> KopanoCounters:
+        """Return the counters in its MariaDB."""
+        return KopanoCounters([resource.value("config_dir") or CONFIGURATION_DIRECTORY
+                               for resource in resources])
 
     def runs_unit(self, unit: str) -> bool:
         """Return True if the agent runs the unit. Other Kopano units are ordinary services."""

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Raise the counters of the restored mail before any service starts; see mailha.products.counters.
 
-The folders of Dovecot and Cyrus are found by their files. So neither the configuration nor a list
-of the users is needed, and the server may run in a container. Kopano and BlueMind 5 count in their
-databases.
+The folders are found by their files, Product.counter_files. So neither the configuration nor a list
+of the users is needed, and the server may run in a container. A mail server that counts in its
+database has Product.database_counters().
 
 A pair raises the folders in the copy while the mail is running. After the stop, it reads only those
 present files again that have changed meanwhile.
@@ -13,24 +13,18 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import functools
 import math
 import os
-from typing import Iterator
+from typing import Iterator, Sequence
 
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.products import counters, dumps
-from mailha.products.bluemind import counters as bluemind
-from mailha.products.bluemind.product import PRODUCT as BLUEMIND
-from mailha.products.counters import MANUAL, FolderCounters
-from mailha.products.cyrus import index as cyrus
+from mailha.products.catalog import MAIL_SERVERS
+from mailha.products.counters import MANUAL, CounterFile, DatabaseCounters, FolderCounters
 from mailha.products.database_servers import PACEMAKER
-from mailha.products.dovecot import counters as dovecot
-from mailha.products.kopano import counters as kopano
-from mailha.products.kopano.product import PRODUCT as KOPANO
-from mailha.products.kopano.profile import CONFIGURATION_DIRECTORY
-from mailha.site.backup.layout import QUERY_TIMEOUT
 from mailha.site.places import is_within
 from mailha.steps.step import Step
 from mailha.sync import safe_paths
@@ -38,9 +32,9 @@ from mailha.tasks.restore import databases, directories
 from mailha.tasks.restore.extracted import OF_DISK, WORK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore, RestoredFile
 
-_FILES = {kind.name: kind for kind in (*dovecot.FILES, cyrus.COUNTER_FILE)}
-
-_IN_BLUEMIND = f"database={bluemind.DATABASE}"
+_FILES: dict[str, CounterFile] = {}
+for _product in MAIL_SERVERS:
+    _FILES.update({kind.name: kind for kind in _product.counter_files})
 
 MAX_DEPTH = 100
 """Deeper directories are not searched, because each level costs time for each file below it."""
@@ -55,19 +49,17 @@ _TIMESTAMP_STEP = 1.0
 def plan(restore: Restore, saved: ExtractedBackup) -> Iterator[str]:
     """Yield what the users must do, and a warning for the counters that cannot be raised."""
     yield counters.CLIENTS_NOTE
-    if any(map(BLUEMIND.runs, all_resources(saved.cib))):
-        if not _bluemind_databases(saved):
-            yield _warning("BlueMind's database is not in the backup, so it keeps its counters")
-    elif _kopano_directories(saved):
-        if not _kopano_database(saved):
-            yield _warning("Kopano's database is not in the backup, so its counters are not raised")
+    if in_database := _database_counters(saved):
+        if not _servers(saved, in_database):
+            problem = f"{in_database.product}'s database is not in the backup"
+            yield _warning(f"{problem}, so its counters are not raised")
     else:
         names: set[str] = set()
         warnings: list[str] = []
         for place in restore.record.places:
             files = _read_all(place, saved.directory + place.saved, warnings)
             names.update(file.name for file in files)
-        if not warnings and names <= {dovecot.LAST_VALIDITY.name}:
+        if not warnings and not any(_FILES[name].is_of_folder for name in names):
             yield _warning("mailha finds no folder of Dovecot or Cyrus whose UIDs it can raise")
         yield from warnings
 
@@ -80,39 +72,24 @@ def undo_warning() -> str:
 def steps_before_stop(restore: Restore, saved: ExtractedBackup) -> list[Step]:
     """Return the steps that ask a running pair for its counters."""
 
-    def ask(name: str, query: str) -> None:
-        kind = dumps.kind_of(name)
-        assert kind is not None
-        command = dumps.client_command(restore.machine, kind, "query", name, [PACEMAKER])
-        home = f"HOME={os.path.expanduser('~root')}"
-        output = restore.node.run(["env", home, _IN_BLUEMIND, *command], stdin=query)
-        restore.record.counters.update(counters.parse(output))
-
     def note() -> str:
-        # A damaged database may be the reason for the restore. The gap covers its counters.
-        if name := _kopano_database(saved):
-            with contextlib.suppress(errors.Failed):
-                query = _kopano_store(restore, saved).sql(kopano.QUERY)
-                ask(name, query)
-            return ""
-        for name in _bluemind_databases(saved):
-            with contextlib.suppress(errors.Failed):
-                ask(name, bluemind.QUERY)
-        return _raise_copies(restore, saved)
+        if in_database := _database_counters(saved):
+            _note_database(restore, saved, in_database)
+        return _raise_copies(restore, saved) if _may_have_folder_files(saved) else ""
 
     return [restore.step("note counters", "read the present counters", note)]
 
 
 def steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
     """Return the steps that raise the counters of the restored data."""
-    if _kopano_database(saved):
-        title = "raise Kopano's counters, so that no file number or UID is used twice"
-        return [restore.step("counters", title, lambda: _raise_kopano(restore, saved))]
-    title = "raise the counters of the folders, so that no UID is used twice"
-    planned = [restore.step("counters", title, lambda: _raise_folders(restore, saved))]
-    if _bluemind_databases(saved):
-        title = "with BlueMind 5, raise the counters in its database"
-        planned.append(restore.step("bluemind", title, lambda: _raise_bluemind(restore, saved)))
+    planned = []
+    if _may_have_folder_files(saved):
+        title = "raise the counters of the folders, so that no UID is used twice"
+        planned.append(restore.step("counters", title, lambda: _raise_folders(restore, saved)))
+    in_database = _database_counters(saved)
+    if in_database and _servers(saved, in_database):
+        apply = functools.partial(_raise_database, restore, saved, in_database)
+        planned.append(restore.step(in_database.step, in_database.title, apply))
     return planned
 
 
@@ -178,7 +155,7 @@ def _read_all(place: DataPlace, top: str, warnings: list[str]) -> Iterator[Resto
     for folder, name in _find(place, top, unlisted):
         if saved := _read(top, folder, name):
             yield RestoredFile(folder, name, saved, saved)
-        if name != dovecot.LAST_VALIDITY.name:
+        if _FILES[name].is_of_folder:
             found.add(place.path + folder)
             if saved:
                 readable.add(place.path + folder)
@@ -253,70 +230,64 @@ def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
     return "\n".join([*warnings, *_skipped(refused, [])])
 
 
-def _databases(saved: ExtractedBackup, kind: str) -> list[str]:
-    return [name for name in saved.facts.dumps if dumps.kind_of(name) is dumps.kind_of(kind)]
+def _database_counters(saved: ExtractedBackup) -> DatabaseCounters | None:
+    """Return the counters that the backup's mail server keeps in a database, if any."""
+    for product in MAIL_SERVERS:
+        resources = list(filter(product.runs, all_resources(saved.cib)))
+        if resources and (in_database := product.database_counters(resources)):
+            return in_database
+    return None
 
 
-def _bluemind_databases(saved: ExtractedBackup) -> list[str]:
-    """Return the names of the backup's database servers that BlueMind may use."""
-    has_bluemind = any(map(BLUEMIND.runs, all_resources(saved.cib)))
-    return _databases(saved, "postgresql") if has_bluemind else []
+def _servers(saved: ExtractedBackup, in_database: DatabaseCounters) -> Sequence[str]:
+    """Return the names of the backup's database servers that may have these counters."""
+    kind = dumps.kind_of(in_database.kind)
+    names = [name for name in saved.facts.dumps if dumps.kind_of(name) is kind]
+    return in_database.choose_servers(names)
 
 
-def _raise_bluemind(restore: Restore, saved: ExtractedBackup) -> str:
-    with contextlib.suppress(errors.NotInstalled):
-        if BLUEMIND.installed_version(restore.machine, QUERY_TIMEOUT).release < (5, 0):
-            return ""  # its table only mirrors Cyrus
-    statements = bluemind.raising(restore.record.counters, _age(restore, saved))
-    names = _bluemind_databases(saved)
+def _may_have_folder_files(saved: ExtractedBackup) -> bool:
+    in_database = _database_counters(saved)
+    return not in_database or in_database.has_folder_files or not _servers(saved, in_database)
+
+
+def _note_database(restore: Restore, saved: ExtractedBackup, in_database: DatabaseCounters) -> None:
+    """Put the counters of the running database into the record."""
+
+    def run(name: str, statements: str) -> str:
+        kind = dumps.kind_of(name)
+        assert kind is not None
+        variables = [f"HOME={os.path.expanduser('~root')}", f"database={in_database.database}"]
+        command = dumps.client_command(restore.machine, kind, "query", name, [PACEMAKER])
+        return restore.node.run(["env", *variables, *command], stdin=statements)
+
+    for name in _servers(saved, in_database):
+        # A damaged database may be the reason for the restore. The gap covers its counters.
+        with contextlib.suppress(errors.Failed):
+            present = in_database.read(restore.machine, functools.partial(run, name))
+            restore.record.counters.update(present)
+
+
+def _raise_database(restore: Restore, saved: ExtractedBackup, in_database: DatabaseCounters) -> str:
+    """Raise the counters of the restored database, which is stopped. Return a warning."""
+
+    def run(name: str, statements: str) -> str:
+        command = ["env", f"database={in_database.database}"]
+        command += databases.as_owner(restore, saved, name, "change")
+        return restore.node.run(command, stdin=statements, timeout=COPY_TIMEOUT)
+
+    names, seen, age = _servers(saved, in_database), restore.record.counters, _age(restore, saved)
     problems = []
     for name in names:
         try:
-            command = ["env", _IN_BLUEMIND, *databases.as_owner(restore, saved, name, "change")]
-            restore.node.run(command, stdin=statements, timeout=COPY_TIMEOUT)
+            in_database.raise_all(restore.machine, functools.partial(run, name), seen, age)
         except errors.Failed as error:
-            problems.append(f"cannot raise BlueMind's counters {error.reason}")
-            if name not in saved.ignored and "does not exist" not in error.reason:
-                remedy = f"fix that; or restore with --ignore {name}, and follow {MANUAL}"
-                raise errors.Failed(problems[-1], remedy=remedy) from None
+            problem = f"cannot raise {in_database.product}'s counters {error.reason}"
+            # The mail server may use another server, whose counters have not changed.
+            if name not in saved.ignored and in_database.missing_text not in error.reason:
+                raise errors.Failed(
+                    f"{problem}; {in_database.harm}" if in_database.harm else problem,
+                    remedy=f"fix that; or restore with --ignore {name}, and follow {MANUAL}",
+                ) from None
+            problems.append(problem)
     return _warning(problems[0]) if len(problems) == len(names) else ""
-
-
-def _kopano_directories(saved: ExtractedBackup) -> list[str]:
-    """Return the configuration directory of each resource that runs Kopano."""
-    resources = filter(KOPANO.runs, all_resources(saved.cib))
-    return [resource.value("config_dir") or CONFIGURATION_DIRECTORY for resource in resources]
-
-
-def _kopano_database(saved: ExtractedBackup) -> str:
-    """Return the name of the backup's database that Kopano uses, or ""."""
-    return next(iter(_databases(saved, "mariadb")), "") if _kopano_directories(saved) else ""
-
-
-def _kopano_store(restore: Restore, saved: ExtractedBackup) -> kopano.Store:
-    for directory in _kopano_directories(saved):
-        with contextlib.suppress(FileNotFoundError):
-            return kopano.store(restore.machine, directory)
-    raise errors.Failed("because Kopano has no server.cfg")
-
-
-def _raise_kopano(restore: Restore, saved: ExtractedBackup) -> str:
-    name, seen = _kopano_database(saved), dict(restore.record.counters)
-    try:
-        store = _kopano_store(restore, saved)
-        command = databases.as_owner(restore, saved, name, "change")
-        output = restore.node.run(command, stdin=store.sql(kopano.QUERY), timeout=COPY_TIMEOUT)
-        next_file = kopano.highest_file_number(store.attachments) + 1
-        seen[kopano.FILE_NUMBERS] = max(next_file, seen.get(kopano.FILE_NUMBERS, 0))
-        statements = kopano.raising(counters.parse(output), seen, _age(restore, saved))
-        restore.node.run(command, stdin=store.sql(statements), timeout=COPY_TIMEOUT)
-    except errors.Failed as error:
-        problem = f"cannot raise Kopano's counters {error.reason}"
-        # Kopano may use another server, whose counters have not changed.
-        if name in saved.ignored or "Unknown database" in error.reason:
-            return _warning(problem)
-        raise errors.Failed(
-            f"{problem}; users would get the messages of other users",
-            remedy=f"fix that; or restore with --ignore {name}, and follow {MANUAL}",
-        ) from None
-    return ""
