@@ -189,6 +189,15 @@ def test_failed_backup_is_not_silent(pair, back_up, outcome, command, words):  #
     assert f"\nmailha_last_backup_timestamp_seconds {int(success)}" in metrics
 
 
+@pytest.mark.parametrize("start, is_saved", [
+    ("umask 027; exec", True), ("set -e\numask 0077 &&", True), ("export A=$(cat a); B=1;", True),
+    ("umask 9 &&", False), ("cd /mnt &&", False), ("A=$(cat a) &&", False), (". /env;", False),
+    ("A=1 mount /mnt &&", False), ("set -u;", False), ("umask 027 >/x &&", False)])
+def test_changed_file_does_not_fail_a_backup_that_sets_its_umask(start, is_saved):
+    calls = programs.parse(["sh", "-c", f'{start} tar -cf /b "$@"', "sh"], {}, "/")
+    assert programs.has_saved(calls, 1) == is_saved and not programs.has_saved(calls, 2)
+
+
 def test_failed_backup_sends_one_alert_until_the_next_success(pair, back_up):  # noqa: F811
     back_up(2)
     assert pair.minutes(12) == ["the last backup has failed"]

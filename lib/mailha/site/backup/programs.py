@@ -177,10 +177,24 @@ def _parse_script(script: str, variables: dict[str, str], directory: str) -> lis
             variables.update(_assignments(words))
         elif words[0] == "cd":
             directory = os.path.join(directory, words[-1])
+        if _is_setting(raw_words):
+            continue
         for call in parse(words, variables, directory):
             call.stdout = call.stdout or stdout
             calls.append(call)
     return calls
+
+
+def _is_setting(words: Sequence[str]) -> bool:
+    """Return True if a command only changes the shell, and cannot be the cause of an exit code.
+
+    "cd", "." and NAME=$(...) can fail with code 1, which would pass for a warning of tar.
+    """
+    if words[0] == "export":
+        return all(re.match(r"[A-Za-z_]\w*(=|$)", word) for word in words[1:])
+    if re.fullmatch(r"umask [0-7]{1,4}|set -[ex]+", " ".join(words)):
+        return True
+    return all(re.match(r"[A-Za-z_]\w*=", word) and "${" not in word for word in words)
 
 
 def _simple_commands(script: str) -> list[list[str]]:
