@@ -4,10 +4,11 @@
 from __future__ import annotations
 
 import pytest
-from exchanging import documented, server
+from exchanging import SUITE, documented, server
 
 from mailha.products.counters import MIN_UID_GAP
 from mailserver.recipe import DATABASES
+from twonode import image
 
 FUNCTIONS = """
 cd /; version=$(ls /usr/lib/postgresql)
@@ -68,3 +69,16 @@ def test_numbers_that_cannot_be_raised_are_reported(bluemind):
     )
     bluemind.sh("start; runuser -u postgres dropdb bj-data; save")
     assert "warning: cannot raise BlueMind's counters" in bluemind.restore("pair")
+
+
+def test_services_of_a_disabled_target_start_at_boot(checkout_layer):
+    with server(checkout_layer, FUNCTIONS, DATABASES) as machine:
+        stand_in = machine.sandbox.path(machine.sh("command -v systemctl"))
+        stand_in.write_bytes((image.place(SUITE) / "usr/bin/systemctl").read_bytes())
+        machine.sh(r"""cd /usr/lib/systemd/system
+            printf '[Install]\nWantedBy=multi-user.target\n' | tee bluemind.target other.target
+            printf '[Install]\nWantedBy=bluemind.target halt.target\n' >bm-core.service
+            echo '{"function": "units.enable", "arguments": {"names": ["bm-core.service"]}}' |
+                mailha setup --answer""")
+        states = machine.sh("systemctl is-enabled bluemind.target other.target halt.target || :")
+    assert states.split() == ["enabled", "disabled", "disabled"]

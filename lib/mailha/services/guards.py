@@ -45,9 +45,9 @@ Before=pacemaker.service pacemaker_remote.service
 """
 _NO_ORDER = "# This unit starts after Pacemaker, so the opposite order would be a cycle.\n"
 
-_UNIT_PATH = (DIRECTORY, "/run/systemd/system", "/run/systemd/generator",
-              "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system",
-              "/run/systemd/generator.late")
+UNIT_PATH = (DIRECTORY, "/run/systemd/system", "/run/systemd/generator",
+             "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system",
+             "/run/systemd/generator.late")
 _LATE = ("pacemaker.service", "pacemaker_remote.service", "multi-user.target", "graphical.target",
          "default.target", *(f"runlevel{level}.target" for level in "2345"))
 """Pacemaker, and the targets that wait for it."""
@@ -259,7 +259,7 @@ def _dependencies(machine: Machine) -> Iterator[tuple[str, str, str]]:
     """Yield a unit, a setting and one word of its value, for all unit files except the guards."""
     files: dict[tuple[str, str], str] = {}
     links = []
-    for directory in _UNIT_PATH:
+    for directory in UNIT_PATH:
         for name in machine.files.names(directory):
             path, (stem, _, suffix) = f"{directory}/{name}", name.rpartition(".")
             if suffix in ("wants", "requires"):

@@ -109,6 +109,20 @@ def enable(machine: Machine, names: Sequence[str]) -> None:
             node.run(
                 ["systemctl", "add-wants", "--quiet", "--no-reload", "multi-user.target", name]
             )
+    for target in _targets_of(machine, names):
+        node.attempt(["systemctl", "enable", "--quiet", "--no-reload", "--", target])
+
+
+def _targets_of(machine: Machine, names: Collection[str]) -> Iterator[str]:
+    """Yield the targets that start these units and must be enabled, such as bluemind.target."""
+    for wants in machine.files.names(guards.DIRECTORY):
+        if not wants.endswith((".target.wants", ".target.requires")):
+            continue
+        target = wants.rpartition(".")[0]
+        if set(names).intersection(machine.files.names(f"{guards.DIRECTORY}/{wants}")):
+            texts = (machine.files.text(f"{directory}/{target}") for directory in guards.UNIT_PATH)
+            if any("\nWantedBy=" in text for text in texts):
+                yield target
 
 
 def _unit_file_state(node: Node, name: str) -> str:
