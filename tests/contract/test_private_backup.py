@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from test_restore_advice import FUNCTIONS, START, SUITE
 
+from mailha.site.backup import programs
 from mailserver.recipe import DOVECOT
 from twonode import image, layer
 from twonode.bare import BareSandbox
@@ -65,3 +66,26 @@ def test_copy_by_rsync_is_private_and_keeps_its_paths_and_modes(sh):
 def test_only_the_named_group_can_fetch_an_archive(sh):
     sh(documented("backup.md", "umask 027"))
     sh("reads backup /mnt/backup/fetched/mail.tar; ! reads nobody /mnt/backup/fetched/mail.tar")
+
+
+WHILE_MAIL_ARRIVES = r"""
+# Repeat the program until it has seen a change. Print its exit code and its command.
+mailha() {
+    shift 2; touch /run/arriving; code=0
+    (cd /var/vmail/anna/Maildir; number=0
+     while [ -e /run/arriving ]; do
+         echo x >new/arrived$((number += 1)); rm -f new/arrived$((number - 1))
+     done; rm -f new/arrived*) &
+    until [ $code != 0 ]; do "$@" /var/vmail || code=$?; done
+    rm /run/arriving; wait
+    printf '%s\n' $code "$@"
+}
+"""
+
+
+@pytest.mark.release
+def test_backup_counts_as_a_success_while_messages_arrive_and_leave(sh):
+    [tar] = re.findall(r"(?m)^    (mailha backup -- .*)", (DOCS / "backup.md").read_text())
+    for script in tar, documented("backup.md", "rsync -a"), documented("backup.md", "umask 027"):
+        code, *command = sh(WHILE_MAIL_ARRIVES + script).splitlines()
+        assert programs.has_saved(programs.parse(command, {}, "/"), int(code)), (code, command)
