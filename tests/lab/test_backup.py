@@ -6,6 +6,7 @@ Messages arrive during the backups, and no acknowledged message may be missing a
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -34,6 +35,19 @@ STUBBORN = """#!/bin/sh
 trap '' TERM HUP INT; exec 3</var/vmail; touch /run/reading
 while [ "$(ls /var/vmail)" ]; do sleep 0.2; done
 touch /run/saw-nothing
+"""
+
+# Files grow and vanish all the time, as on a busy server.
+BUSY = """
+import itertools, os, time
+os.makedirs("/var/vmail/busy"); os.chdir("/var/vmail/busy")
+with open("log", "wb", buffering=0) as log:
+    log.write(bytes(32 << 20))
+    for number in itertools.count():
+        open(f"message{number}", "w").close(); log.write(b"x")
+        if number:
+            os.remove(f"message{number - 1}")
+        time.sleep(0.005)
 """
 
 
@@ -135,6 +149,41 @@ def test_nightly_backup_has_mail_configuration_and_dumps(lab, node, traffic):
     assert re.search(r"/var/vmail/anna/Maildir/(cur|new)/\d",
                      sh(lab, node, ". /etc/restic/env; restic ls latest /var/vmail --recursive"))
     assert sh(lab, node, servers) == before
+
+
+@pytest.fixture
+def busy(lab, node):
+    sh(lab, node, f"systemd-run --collect --unit=busy python3 -c '{BUSY}'")
+    yield
+    sh(lab, node, "systemctl stop busy; rm -r /var/vmail/busy /mnt/backup")
+
+
+def test_commands_of_the_manual_succeed_while_files_change(lab, node, traffic, busy):
+    def last_backup():
+        return json.loads(task(lab, node, "status", "--json").stdout)["last_backup"]
+
+    def exit_code(script):
+        sh(lab, node, "rm -rf /mnt/backup; mkdir /mnt/backup")
+        before = last_backup()["time"]
+        result = lab.execute(node, ["sh", "-ec", script], timeout=LONG_TIMEOUT, check=False)
+        after = last_backup()
+        assert after["time"] > before and not after["has_failed"], words(result)
+        assert "mailha: warning" not in result.stderr
+        return result.returncode
+
+    [tar] = re.findall(r"(?m)^    (mailha backup -- .*)", PAGE.read_text())
+    nightly = sh(lab, node, "sed 's/.* root //' /etc/cron.d/backup")
+    scripts = [tar, documented("rsync -a"), documented("umask 027"), nightly]
+    assert len(scripts) == PAGE.read_text().count("mailha backup -- ")
+    for script in scripts:
+        wait_for(f"a file that changes during: {script}", lambda: exit_code(script),
+                 timeout=LONG_TIMEOUT)
+
+
+def test_cp_succeeds_with_stop_while_mail_arrives(lab, node, traffic):
+    sh(lab, node, "mkdir -m 700 /mnt/copy")
+    assert backup(lab, node, "--stop -- cp -a --parents -t /mnt/copy").returncode == 0
+    sh(lab, node, "ls /mnt/copy/var/vmail/bert/Maildir; rm -r /mnt/copy")
 
 
 def test_environment_and_arguments_are_passed_but_not_logged(lab, node):
