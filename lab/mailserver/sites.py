@@ -44,6 +44,8 @@ FOR_UPDATE = Recipe("update", (
     "python3-requests-toolbelt"), before=_ARCHIVE, after=_AS_INSTALLED)
 FOR_SCHOOL = Recipe("school", ("sudo", "cron", "exim4-daemon-light", "courier-imap"),
                     before=_ARCHIVE, after=_AS_INSTALLED)
+FOR_CYRUS = Recipe("cyrus", ("sudo", "postfix", "cyrus-imapd", "sasl2-bin", "libsasl2-modules"),
+                   before=_ARCHIVE, after=_AS_INSTALLED)
 FOR_WATCHED_TOWN = Recipe("watched", (
     *FOR_TOWN.packages, "cockpit", "cockpit-packagekit", "appstream", "prometheus-node-exporter",
     "prometheus-node-exporter-collectors"), before=_ARCHIVE, after=_AS_INSTALLED)
