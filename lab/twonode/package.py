@@ -47,6 +47,11 @@ ARCHIVES = "/var/cache/apt/archives"
 # -d skips the dependency on a compiler, which is not needed and would double the size of the layer.
 BUILD = "cd /usr/src/mailha && DEB_BUILD_OPTIONS=nocheck dpkg-buildpackage -d -us -uc -b"
 
+LOWER_VERSION = ("cd /usr/src/mailha; sed -i '1s/({0})/({0}~)/' debian/changelog; "
+                 """sed -i '/^__version__/s/"{0}"/"{0}~"/' lib/mailha/__init__.py; """)
+"""The checkout keeps the version of the last release until the next one. This script gives that
+release a lower version, so that apt and mailha can tell the two apart."""
+
 NAMES = ("mailha-common", "fence-agents-mailha", "resource-agents-mailha", "mailha")
 """The packages in the order of their installation. Up to 1.2, there was only the last one."""
 
@@ -106,12 +111,16 @@ def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, c
     Raises PackageFailed, layer.LayerFailed and image.ImageFailed.
     """
     tools = layer.ensure(suite, TOOLS, progress)
-    cached = image.CACHE / f"package-{commit or digest()}-{tools.name}"
+    version = (CHECKOUT / "debian/changelog").read_text().split()[1].strip("()")
+    name = f"{commit}-before-{version}" if commit else digest()
+    script = LOWER_VERSION.format(version) + BUILD if commit else BUILD
+    cached = image.CACHE / f"package-{name}-{tools.name}"
     with image.cache_lock("package"):
         if not cached.is_dir():
             _remove_unused()
             progress("building the package")
-            _build(sources_of(commit) if commit else sources(), image.ensure(suite), tools, cached)
+            source = sources_of(commit) if commit else sources()
+            _build(source, script, image.ensure(suite), tools, cached)
         os.utime(cached)
         [deb] = cached.glob("mailha_*.deb")
         return deb
@@ -190,7 +199,7 @@ def _remove_unused() -> None:
         shutil.rmtree(leftover)
 
 
-def _build(source: bytes, base: Path, tools: Path, cached: Path) -> None:
+def _build(source: bytes, script: str, base: Path, tools: Path, cached: Path) -> None:
     """Build the package, and cache it with the other output files of dpkg-buildpackage."""
     with _scratch() as directory:
         disk = directory / "disk"
@@ -201,7 +210,7 @@ def _build(source: bytes, base: Path, tools: Path, cached: Path) -> None:
             # source by time and size, so the time must change with every edit.
             latest = max(int(member.mtime) for member in archive)
         with BareSandbox(base, layers=[tools], disk=disk) as sandbox:
-            result = sandbox.run(["/bin/sh", "-euc", BUILD], timeout=LIMIT,
+            result = sandbox.run(["/bin/sh", "-euc", script], timeout=LIMIT,
                                  environment={"SOURCE_DATE_EPOCH": str(latest)})
         if result.returncode != 0:
             raise PackageFailed(f"building the package failed: {_last_lines(result)}")

@@ -2,7 +2,8 @@
 """The journey of a pair that the previous release has set up.
 
 At first only bob has this release, and the daily tasks must work between the two releases. After
-`mailha update`, setup changes the addresses and BMCs of the pair, and --undo removes it.
+`mailha update`, the pair follows the manual's way back, and is upgraded again. Setup then changes
+the addresses and BMCs of the pair, and --undo removes it.
 """
 
 from __future__ import annotations
@@ -11,12 +12,15 @@ import time
 
 import pytest
 
+import runbooks
+from alert_relay import AlertRelay
 from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
 from failover import mail, mailboxes
-from journeys import healthy, messages_to, succeed, switch_over
+from journeys import back_up, healthy, messages_to, repeat_until_success, succeed, switch_over
 from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
+from mailserver.outages import down
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
-from mirrored import other, query, task
+from mirrored import active, other, query, task
 from newer_packages import offer_this_release, require_finished
 from twonode import bmc, package
 from twonode.plan import BMC_PASSWORD, BMC_USER
@@ -25,12 +29,14 @@ from whole_sites import check, sh, succeeds, wait_for_pair, words
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
-PREVIOUS_RELEASE = "ee29cb26"
+PREVIOUS_RELEASE = "300fea89"
+RELEASE_1_2 = "ee29cb26"
 
 ANNA = "anna@town.example"
 NEW, NEW6, OUTSIDE6 = "198.51.100.120", "2001:db8::100", "2001:db8::1"
 MOVED_BMC, ALIAS_OF_ALICE = "192.0.2.112", "192.0.2.111"
 
+TIMER = "mailha-watch.timer"
 MAIL = "systemctl show --property=MainPID --value dovecot postfix@-"
 STATE = "cibadmin -Q -o resources; cat /etc/mailha/bmc-password /etc/mailha/site.json; " \
     "ls /etc/mailha"
@@ -74,6 +80,53 @@ def lab(image):
 def traffic(lab):
     with messages_to(lab, ANNA, ANNA, PASSWORD, lambda: Dns.address) as sent:
         yield sent
+
+
+@pytest.fixture(scope="module")
+def relay(lab):
+    with AlertRelay(lab) as server:
+        yield server
+
+
+def set_up_with_alerts(lab, relay):
+    answers = ["alert-to: admin@elsewhere.example", f"alert-relay: {relay.address}"]
+    assert set_up_unattended(lab, *answers).returncode == 0
+
+
+def follow_manual(lab, node, word, directory="/"):
+    """Run the block of docs/upgrading.md that has this word, and agree to its questions."""
+    block = runbooks.from_document("upgrading.md", word)
+    print(sh(lab, node, f"cd {directory}; yes | {{\n{block}}}"))
+
+
+def go_back(lab, node, release, word):
+    """Give a node the packages of an earlier release, and install them as the manual says."""
+    deb, directory = package.ensure(lab.plan.suite, commit=release), f"/var/cache/{release}"
+    for file in package.parts(deb):
+        lab.copy_in(node, f"{directory}/{file.name}", file.read_bytes(), 0o644)
+    follow_manual(lab, node, word, directory)
+    assert succeed(lab, node, "--version") == f"mailha {deb.name.split('_')[1]}"
+    wait_for_pair(lab)
+
+
+def finish_way_back(lab, traffic, relay):
+    """Follow the last step of the way back. The timer itself must then report an outage."""
+    node = healthy(lab)
+    for name in lab.plan.nodes:
+        result = check(lab, name)
+        assert result.returncode == 0, words(result)
+        sh(lab, name, f"systemctl is-enabled {TIMER}; systemctl is-active {TIMER}")
+        assert "mailha-barrier" not in sh(lab, name, "findmnt")
+    assert succeed(lab, node, "alert", "test").count("sent by email") == 2
+    assert "vmail" in back_up(lab, node) and failures(lab) == ""
+    print(relay.subjects())
+    relay.messages.clear()
+    fault, repair = down("opendkim")
+    sh(lab, node, f"{fault}; systemctl start mailha-watch.service")
+    wait_for("the alert", lambda: "451 4.7.1" in " ".join(relay.subjects()))
+    sh(lab, node, repair)
+    traffic.flows("after the way back")
+    traffic.wait_for_all()
 
 
 def call_setup(lab, node, *options, typed="", answers=()):
@@ -135,8 +188,8 @@ setsid {' '.join(bmc.command(node)).replace(first, copy)} >/dev/null 2>&1 </dev/
         environment={"IPMI_PASSWORD": BMC_PASSWORD}).returncode)
 
 
-def test_previous_release_sets_up_the_pair(lab):
-    assert set_up_unattended(lab).returncode == 0
+def test_previous_release_sets_up_the_pair(lab, relay):
+    set_up_with_alerts(lab, relay)
 
 
 def test_status_and_check_work_between_the_releases(lab, traffic):
@@ -157,6 +210,7 @@ def test_configuration_and_mail_move_to_the_other_release(lab, traffic, caller):
     node = other(lab, caller)
     sh(lab, node, f"echo {node} >/etc/dovecot/just-written")
     wait_for("the copy", lambda: query(lab, caller, "cat /etc/dovecot/just-written") == f"{node}\n")
+    succeed(lab, node, "sync", "push")
     switch_over(lab, traffic, caller)
 
 
@@ -179,17 +233,48 @@ def test_update_installs_this_release_on_the_active_node(lab, traffic):
     require_finished(lab)
 
 
-def test_only_setup_adds_the_resources_for_clients_and_restarts_nothing(lab):
+def test_way_back_to_the_previous_release_leaves_no_barrier(lab, traffic, relay):
+    switch_over(lab, traffic, "alice")
+    assert succeeds(lab, "bob", "findmnt -S mailha-barrier")
+    go_back(lab, "alice", PREVIOUS_RELEASE, "--allow-downgrades")
+    repeat_until_success(lab, "alice", "switchover", "--dry-run")
+    switch_over(lab, traffic, "alice")
+    go_back(lab, "bob", PREVIOUS_RELEASE, "--allow-downgrades")
+    finish_way_back(lab, traffic, relay)
+
+
+def test_way_back_to_the_single_package_ends_with_alerts_and_guards(lab, traffic, relay):
+    before = sh(lab, healthy(lab), MAIL)
+    follow_manual(lab, "bob", "_clients_")
+    go_back(lab, "bob", RELEASE_1_2, "apt remove")
+    assert sh(lab, "alice", MAIL) == before
+    repeat_until_success(lab, "bob", "switchover", "--dry-run", "--ignore", "site-unguarded")
+    follow_manual(lab, "bob", "site-unguarded")
+    assert active(lab) == "bob"
+    before = sh(lab, "bob", MAIL)
+    go_back(lab, "alice", RELEASE_1_2, "apt remove")
+    assert call_setup(lab, "alice", "--yes", typed="none\n").returncode == 0     # no test mailbox
+    assert sh(lab, "bob", MAIL) == before
+    finish_way_back(lab, traffic, relay)
+
+
+def test_pair_is_upgraded_again_after_the_way_back(lab, traffic):
+    for node in ("alice", "bob"):
+        sh(lab, node, f"apt-get --yes install mailha; cmp {INSTALLED_SUMS} {CHECKOUT_SUMS}")
+    switch_over(lab, traffic, healthy(lab))
+
+
+def test_only_setup_adds_the_resources_for_clients_and_restarts_nothing(lab, relay):
     before = sh(lab, "alice", MAIL)
     assert "[clients]" in check(lab, "alice").stdout
-    assert set_up_unattended(lab).returncode == 0
+    set_up_with_alerts(lab, relay)
     assert sh(lab, "alice", "crm_mon -1 | grep -c 'mailha:clients.*Started alice'") == "2"
     assert sh(lab, "alice", MAIL) == before
 
 
-def test_original_answers_change_nothing(lab):
+def test_original_answers_change_nothing(lab, relay):
     before = sh(lab, "alice", f"{MAIL}; {STATE}")
-    assert set_up_unattended(lab).returncode == 0
+    set_up_with_alerts(lab, relay)
     assert sh(lab, "alice", f"{MAIL}; {STATE}") == before
 
 
