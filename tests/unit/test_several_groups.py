@@ -57,7 +57,9 @@ def test_backup_omits_the_disk_of_the_buddy_below_usr_local(tmp_path):
 def test_ban_of_one_server_does_not_excuse_the_outage_of_its_buddy():
     cib = situation(MAIL + BUDDY).cib
     bans = layout.restore_ban(["imapd"], layout.ban_name(cib, layout.RESTORE_BAN, "imapd"))
-    findings = findings_of(situation(MAIL + BUDDY, constraints=bans, seen=status(active="")))
+    disks = [f'<resource id="{name}"><node name="bob"/></resource>' for name in ("lib", "lib2")]
+    seen = status(active="", others="".join(disks))
+    findings = findings_of(situation(MAIL + BUDDY, constraints=bans, seen=seen))
     assert "'imapd' is stopped for a restore" in findings["stopped"].found
     assert "'imapd2' is not running" in findings["not-running"].found
 

@@ -18,10 +18,9 @@ from mailha.tasks.drill.failover import QUERY_OPERATION_HISTORY
 FENCING_TIME = 10
 
 
-@pytest.fixture
-def pair():
-    """A pair that fences a node after a power cut, and powers it on again."""
-    pair = serving_pair()
+def answer_drill(machine):
+    """Let the pair fence the node whose power this machine cuts, and power it on again."""
+    pair = machine.pair
 
     def cut_power(ran):
         settings = dict(line.split("=") for line in ran.stdin.decode().splitlines())
@@ -31,10 +30,16 @@ def pair():
         pair.clock.after(FENCING_TIME, lambda: pair.cluster.confirm_fencing(node))
         return ChildResult(0)
 
+    machine.children.answer(["/usr/sbin/fence_ipmi"], function=cut_power)
+    machine.children.answer(QUERY_OPERATION_HISTORY, stdout=b"<xpath-query/>")
+    machine.children.answer(["journalctl"])
+
+
+@pytest.fixture
+def pair():
+    pair = serving_pair()
     for machine in (pair.alice, pair.bob):
-        machine.children.answer(["/usr/sbin/fence_ipmi"], function=cut_power)
-        machine.children.answer(QUERY_OPERATION_HISTORY, stdout=b"<xpath-query/>")
-        machine.children.answer(["journalctl"])
+        answer_drill(machine)
     return pair
 
 

@@ -28,15 +28,22 @@ def with_new_machine(pair, *, is_clean=True):
     (mail_disk(survivor) / "message").write_text("Subject: hello")
     pair.mail_started = start_of_mail_server(pair)
     old.power_off(is_clean=is_clean)
+    install_again(old)
+    return pair
+
+
+def install_again(old):
+    """Return a freshly installed machine with the name and the disks of one that is off."""
+    pair, survivor = old.pair, old.other
     new = pair.add_machine(old.name, old.address)
     for agent in (*AGENTS, "linbit/drbd", "mailha/mariadb"):
         new.write(f"/usr/lib/ocf/resource.d/{agent}", "", 0o755)
-    for name in old.volume_groups:
-        disks.add_volume_group(new, name)
+    for name, group in old.volume_groups.items():
+        disks.add_volume_group(new, name, group.disk.medium.size)
     if not pair.site.mirror:
         for volume in pair.site.volumes:
             disks.connect(new, volume.device, survivor.disks[volume.device].medium)
-    return pair
+    return new
 
 
 def assert_is_replaced(pair, active="alice"):
@@ -199,3 +206,28 @@ def test_used_disk_is_erased_after_its_name_is_typed_once():
     pair = with_used_disk()
     pair.run("replace bob --disk /dev/sdb --disk data1", stdin="/dev/sdb\ny\n")
     assert_is_replaced(pair)
+
+
+def killed_after(step):
+    pair = with_new_machine(serving_pair())
+    pair.at_moment = lambda kind, text: text.startswith(f"after {step}") and kill(pair)
+    assert pair.run(REPLACE).code == 1
+    pair.at_moment = lambda kind, text: None
+    return pair
+
+
+@pytest.mark.extended
+def test_status_does_not_advise_putting_an_incomplete_node_in_service():
+    pair = killed_after("PairNodes")
+    for node in ("alice", "bob"):
+        output = " ".join(pair.run("status --probe", on=node).out.split())
+        assert "'mailha replace bob' on alice" in output and "maintenance off" not in output
+    pair.run(REPLACE)
+    assert_is_replaced(pair)
+
+
+@pytest.mark.extended
+def test_unfinished_replacement_does_not_keep_the_other_node_out_of_service():
+    pair = killed_after("StartTimer")
+    assert pair.run("maintenance on alice --yes").code == 0
+    assert pair.run("maintenance off alice --yes").code == 0

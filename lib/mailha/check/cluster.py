@@ -17,6 +17,7 @@ from mailha.cluster.quorum import QuorumVotes
 from mailha.node.machine import Machine
 from mailha.site import service
 from mailha.site.monitor_pause import MonitorPause
+from mailha.site.replacement import Replacement
 from mailha.site.routed import RoutedAddress
 from mailha.site.service import MailService
 
@@ -42,6 +43,7 @@ class Situation:
         quorum device) nor an sbd disk.
     routed: the addresses that a command moves.
     pause: the pause of the monitors on this node, by `mailha run`.
+    replacement: an unfinished `mailha replace` on this node.
     """
 
     here: str
@@ -59,6 +61,7 @@ class Situation:
     ballot: QuorumVotes | None = None
     routed: Sequence[RoutedAddress] = ()
     pause: MonitorPause | None = None
+    replacement: Replacement | None = None
 
     @functools.cached_property
     def service(self) -> MailService | None:

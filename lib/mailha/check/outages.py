@@ -16,6 +16,7 @@ from mailha.check.cluster import Situation, is_on
 from mailha.cluster import constraints, mirrors, update_labels, witness
 from mailha.cluster.cib import Resource, all_resources
 from mailha.cluster.devices import has_watchdog
+from mailha.cluster.disks import FILESYSTEM
 from mailha.cluster.pacemaker import DEGRADED, HARD_EXIT_CODES, Failure, Status
 from mailha.common.errors import join_names
 from mailha.findings import catalog
@@ -41,7 +42,8 @@ def explain(situation: Situation, resource: Resource) -> Finding:
                        f"'{name}' is stopped for a backup", "Users get no mail.",
                        "wait for the backup to finish, or abort it with "
                        f"'systemctl stop {layout.UNIT}' on its node")
-    if situation.cib.by_id(layout.ban_name(situation.cib, layout.RESTORE_BAN, name)) is not None:
+    restore_ban = layout.ban_name(situation.cib, layout.RESTORE_BAN, name)
+    if situation.cib.by_id(restore_ban) is not None and _has_disks(situation, needed):
         return Finding(catalog.STOPPED, NOTE,
                        f"'{name}' is stopped for a restore", "Users get no mail.",
                        "on the node with the mail disk, 'mailha restore' continues it, and "
@@ -62,6 +64,13 @@ def explain(situation: Situation, resource: Resource) -> Finding:
                    "Users get no mail.", remedy)
 
 
+def _has_disks(situation: Situation, needed: list[Resource]) -> bool:
+    """Return True if an online node has each of these disks. A restore refuses otherwise."""
+    places, online = situation.status.places, set(situation.status.online)
+    return all(online.intersection(places.get(disk.identifier, ()))
+               for disk in needed if disk.agent == FILESYSTEM)
+
+
 def is_barring(status: Status, failure: Failure) -> bool:
     """Return True if a failure keeps its resource from starting on that node, or on all nodes."""
     return failure.code not in DEGRADED and (
@@ -71,6 +80,8 @@ def is_barring(status: Status, failure: Failure) -> bool:
 
 def leave_standby(situation: Situation, node: str) -> str:
     """Return the command that lets a node run resources again."""
+    if situation.replacement and situation.replacement.node == node:
+        return f"continue with 'mailha replace {shlex.quote(node)}' on {situation.here}"
     if update_labels.is_taken_out(situation.cib, node) and situation.service \
             and situation.service.node(situation.status):
         return update_labels.remedy(situation.cib)     # its packages may be incomplete
@@ -108,6 +119,9 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
         return "stop-all-resources is on", RESUME_COMMAND
     if not status.quorate:
         return "there is no quorum", "start the missing nodes"
+    if status.lost:
+        return (f"{status.lost[0]} is lost and has not been fenced",
+                remedy_for_dead_node(situation, status.lost[0]))
     if status.online and not usable:
         return (f"{join_names(status.online)} {'is' if len(status.online) == 1 else 'are'} in "
                 "standby", leave_standby(situation, status.online[0]))

@@ -29,6 +29,7 @@ from mailha.products.catalog import mail_servers
 from mailha.services import managers
 from mailha.services.contents import ISOLATED
 from mailha.site import monitor_pause
+from mailha.site.replacement import unfinished_replacement
 from mailha.site.routed import read as read_routed
 from mailha.sync import link, peers, ssh
 
@@ -207,7 +208,8 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
                           corosync=machine.files.edited_text(stonith.COROSYNC),
                           tested_devices=machine.files.edited_text(TESTED_DEVICES),
                           routed=read_routed(machine, cib, status),
-                          pause=monitor_pause.read(machine))
+                          pause=monitor_pause.read(machine),
+                          replacement=unfinished_replacement(machine))
     try:
         situation.links = cluster.links(machine, timeout)
         if situation.votes.device_votes or watchdog.sbd_devices(cib):

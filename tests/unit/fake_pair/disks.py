@@ -113,9 +113,9 @@ def add_shared(pair, path):
     return medium
 
 
-def add_volume_group(machine, name):
+def add_volume_group(machine, name, size=SIZE):
     """Create an empty volume group on a disk of its own."""
-    disk = add(machine, f"/dev/pv-{name}")
+    disk = add(machine, f"/dev/pv-{name}", new_medium(machine.pair, size))
     disk.medium.tags["TYPE"] = "LVM2_member"
     machine.volume_groups[name] = VolumeGroup(disk, disk.size)
 

@@ -158,6 +158,7 @@ def write_metadata(machine, command):
     state = "Inconsistent" if command.has("create-md") else ""
     for disk in _backing(machine).values():
         disk.medium.metadata = state
+        disk.medium.end = state and f"metadata of {disk.path} in {machine.root}"
     if not machine.drbd.is_up:
         machine.drbd.disk = state
     return 0

@@ -11,6 +11,7 @@ from __future__ import annotations
 import dataclasses
 import json
 
+from fake_pair.pacemaker import pause_of
 from fake_pair.registry import on, program, replaces
 
 from mailha.check import collecting, watch_settings
@@ -76,4 +77,5 @@ def no_power_readings(machine, *arguments):
 
 @program("mailha", "sync", "push")
 def push(machine, command):
-    return machine.other.is_up
+    is_paused = any(pause_of(machine, name) for name, _ in machine.pair.cluster.running)
+    return machine.other.is_up and not is_paused

@@ -59,7 +59,14 @@ class PairFiles(Files):
 
 
 class PairSystemd(FakeSystemd):
-    """A systemd that reads real drop-ins, and reports starts and stops to the listeners."""
+    """A systemd that reads real drop-ins, and reports starts and stops to the listeners.
+
+    after_stop: the ExecStopPost commands of transient units, by name.
+    """
+
+    def __init__(self, machine):
+        super().__init__(machine)
+        self.after_stop = {}
 
     @property
     def installed(self):
@@ -84,6 +91,9 @@ class PairSystemd(FakeSystemd):
         was_active = unit.active == "active"
         super()._do_stop(unit)
         if was_active:
+            for argv in self.after_stop.pop(unit.name, ()):
+                with self._machine.process():
+                    self._machine.execute(*argv)
             registry.notify(("stop", unit.name), self._machine)
 
 

@@ -6,6 +6,7 @@ Clones run on each node, and all other resources together on one node.
 
 from __future__ import annotations
 
+import json
 import time
 
 from fake_pair import registry
@@ -13,6 +14,7 @@ from fake_pair.registry import on
 from lxml import etree
 
 from mailha.cluster import cib
+from mailha.sync.settings import SyncPlaces
 
 EMPTY = """<cib crm_feature_set="3.16.2" validate-with="none" admin_epoch="0" epoch="1">
 <configuration><crm_config/><nodes/><resources/><constraints/></configuration><status/></cib>"""
@@ -106,7 +108,9 @@ class FakeCluster:
         usable = sorted(self.online - self.standby)
         chosen, wanted = self._choose(usable), {}
         clones = self.cib.xpath("//clone//primitive/@id")
-        everywhere = "rule/date_expression or rule/expression[@operation='defined']"
+        now = time.strftime("%Y%m%d%H%M%S", time.gmtime(self._pair.clock.wall()))
+        unexpired = f"rule/date_expression[translate(@end, '-: TZ', '') > {now}]"
+        everywhere = f"{unexpired} or rule/expression[@operation='defined']"
         banned = self.cib.xpath(f"//rsc_location[{everywhere}]//resource_ref/@id")
         self.active = ""
         for resource in cib.all_resources(self.configuration()):
@@ -196,10 +200,22 @@ class FakeCluster:
         for (name, node), reason in self.failures.items():
             key = f"{name}_start_0"
             _add(failures, "failure", op_key=key, node=node, exitcode=1, exitreason=reason)
+            counts = {"fail-count": 1000000, "migration-threshold": 1000000}
+            _add(history.find(f"node[@name='{node}']"), "resource_history", id=name, **counts)
+        for name, node in self.running:
+            if reason := pause_of(self._pair.machines[node], name):
+                key = f"{name}_monitor_30000"
+                _add(failures, "failure", op_key=key, node=node, exitcode=190, exitreason=reason)
         for node, moment in self.fenced.items():
             event = _add(fencings, "fence_event", target=node, action="reboot", status="success")
             event.set("completed", time.strftime("%F %TZ", time.gmtime(moment)))
         return etree.tostring(root)
+
+
+def pause_of(machine, resource):
+    """Return why a resource of config-sync is paused on a machine, or ""."""
+    path = f"{SyncPlaces(resource).state_directory}/paused"
+    return json.loads(machine.read(path))["reason"] if machine.files.exists(path) else ""
 
 
 def _add(parent, tag, **attributes):

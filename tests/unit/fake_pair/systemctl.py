@@ -237,6 +237,11 @@ def systemd_run(machine, command):
         return machine.clock.after(float(delay.rstrip("s")), lambda: elapse(unit))
     machine.add_unit(name, active=True)
     if argv[0] == "tail":  # it waits for the process that has started it
+        machine.systemd.after_stop[name] = [
+            shlex.split(text.removeprefix("ExecStopPost=-"))
+            for text in options.values("--property")
+            if text.startswith("ExecStopPost=-") and name != task_unit.UNIT
+        ]
         return machine.pair.processes[-1].units.append(name)
     if options.has("--wait", "--scope"):
         return run()
