@@ -144,7 +144,7 @@ def switch_over(pair):
 # Dry runs and refusals
 
 DRY_RUNS = [
-    (serving_pair, "switchover bob --yes --ignore config-sync", ""),
+    (serving_pair, "switchover bob --yes --ignore config-sync --server dovecot", ""),
     (serving_pair, "maintenance on --yes --ignore config-sync", ""),
     (bob_is_out, "maintenance off", ""),
     (with_update, "update --yes --ignore config-sync", ""),
@@ -152,9 +152,9 @@ DRY_RUNS = [
     (bob_is_off, "takeover --yes --accept-data-loss", ""),
     (bob_is_new, "replace bob --yes --bmc 192.0.2.125 --plug ''", ""),
     (with_used_disk, USED_DISK, ""),
-    (serving_pair, "backup --stop --yes --no-dump mariadb -- true", ""),
+    (serving_pair, "backup --stop --yes --no-dump mariadb --server dovecot -- true", ""),
     (lambda: offer_next_release(serving_pair()), "update --release", ""),
-    (with_data, "restore /backup --yes --ignore mariadb", ""),
+    (with_data, "restore /backup --yes --ignore mariadb --server dovecot", ""),
     (half_restored, "restore --undo", ""),
     (two_machines, "restore /backup --pair-is-gone --address 192.0.2.201", ""),
     (serving_pair, JOIN, ""),
