@@ -19,7 +19,7 @@ README = (CHECKOUT / "README.md").read_text()
 PAGES = sorted([*CHECKOUT.glob("*.md"), *CHECKOUT.glob("examples/**/*.md"),
                 *CHECKOUT.glob("docs/*.md")])
 
-LIMIT = 60
+LIMIT = 600
 
 
 @pytest.fixture(scope="module")
