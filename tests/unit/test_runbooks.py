@@ -102,4 +102,4 @@ def test_every_block_that_a_test_runs_is_in_the_manual() -> None:
     known = {block.name for page in runbooks.PAGES for block in runbooks.blocks(page)}
     chapters = "|".join({name.partition(".")[0] for name in known if "." in name})
     tests = "".join(path.read_text() for path in (TESTS / "lab").glob("*.py"))
-    assert set(re.findall(rf'"((?:{chapters})\.[a-z.-]+)"', tests)) - known == set()
+    assert set(re.findall(rf'"((?:{chapters})\.(?!md")[a-z.-]+)"', tests)) - known == set()
