@@ -10,7 +10,7 @@ from typing import Iterator
 
 from mailha.check.cluster import Situation
 from mailha.cluster import constraints, mirrors
-from mailha.cluster.cib import Cib, Resource, all_resources, only_value, property_values
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.disks import filesystems
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
@@ -68,23 +68,20 @@ def order_commands(cib: Cib, follower: Resource, leader: Resource, server: str) 
         return
     for order in cib.elements("rsc_order"):
         is_mandatory = order.get("kind", "Mandatory") == "Mandatory"
-        if is_mandatory and (order.get("first"), order.get("then")) == (
-            _top(follower),
-            _top(leader),
-        ):
+        names_groups = order.get("first") == _top(follower) and order.get("then") == _top(leader)
+        if is_mandatory and names_groups:
             element = f'<rsc_order id="{order.get("id")}" then="{server}"/>'
             yield f"cibadmin --modify --xml-text '{element}'"
 
 
 def colocation_command(cib: Cib, follower: Resource, leader: Resource) -> str:
     """Return the command that makes one disk follow another."""
-    is_old = only_value(property_values(cib, "dc-version")).startswith("2.0.")
     attributes = [f'id="{_top(follower)}_near_{_top(leader)}"', f'score="{SCORE}"']
     for name, disk in ("rsc", follower), ("with-rsc", leader):
         clones = [member for member in _colocated(cib, disk) if member.agent == mirrors.AGENT]
         attributes.append(f'{name}="{_top(clones[0] if clones else disk)}"')
         if clones:
-            attributes.append(f'{name}-role="{"Master" if is_old else "Promoted"}"')
+            attributes.append(f'{name}-role="{mirrors.promoted_role(cib)}"')
     element = f"<rsc_colocation {' '.join(attributes)}/>"
     return f"cibadmin --create --scope constraints --xml-text '{element}'"
 

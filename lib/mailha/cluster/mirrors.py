@@ -55,6 +55,12 @@ def clone_of(configuration: Cib, resource: str) -> str:
                  and primitive.value("drbd_resource") == resource), "")
 
 
+def promoted_role(configuration: Cib) -> str:
+    """Return the name that this cluster's Pacemaker has for the role of DRBD's primary."""
+    version = cib.only_value(cib.property_values(configuration, "dc-version"))
+    return "Master" if version.startswith("2.0.") else "Promoted"
+
+
 @contextlib.contextmanager
 def locked(machine: Machine, resource: str) -> Iterator[None]:
     """Lock the constraint against other local processes. Raises errors.Failed if it is locked."""
@@ -72,8 +78,7 @@ def add_constraint(machine: Machine, configuration: Cib, resource: str, node: st
                    timeout: float) -> None:
     """Allow the promotion of only one node. The caller holds the lock. Raises errors.Failed."""
     name = constraint(resource)
-    version = cib.only_value(cib.property_values(configuration, "dc-version"))
-    role = "Master" if version.startswith("2.0.") else "Promoted"
+    role = promoted_role(configuration)
     _change_constraints(
         machine, "--create", timeout,
         f'<rsc_location id="{name}" rsc="{clone_of(configuration, resource)}">'

@@ -108,8 +108,9 @@ class PairRestore(Restore):
             )
 
     def _require_stoppable(self) -> None:
+        status = self._cluster.status()
         for name in (self._view.service.server, *self._resources.unstoppable):
-            layout.require_stoppable(self._cluster.status(), name, self._stopped)
+            layout.require_stoppable(status, name, self._stopped)
         if units.running(self.node, [f"{layout.UNIT}.service"]):
             raise errors.Failed(
                 "a backup is running",
