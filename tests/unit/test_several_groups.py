@@ -71,6 +71,8 @@ def test_success_of_one_server_does_not_hide_the_failed_backup_of_its_buddy():
     for recorder, failure, shown in [
         (one, "no room", "'one': no room"),
         (two, "", "'one': no room"),
+        (two, "no key", "'one': no room; also 'two': no key"),
+        (two, "", "'one': no room"),
         (one, "", ""),
     ]:
         machine.clock.sleep(60)

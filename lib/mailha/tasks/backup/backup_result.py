@@ -15,6 +15,8 @@ from mailha.site import history
 from mailha.site.history import BACKUP, BACKUP_LOCK, BackupResult
 from mailha.site.watch_settings import STATE_DIRECTORY
 
+_SEPARATOR = "; also "
+
 
 class BackupRecorder:
     """Records one run of `mailha backup`, and tells the given nodes.
@@ -31,10 +33,11 @@ class BackupRecorder:
 
     def record(self, failure: str) -> None:
         """Record why the backup has failed, or with "" that it has succeeded."""
-        if self._server and failure:
-            failure = f"'{self._server}': {failure}"
-        elif self._server and self._would_hide_failure():
-            return
+        if self._server:
+            failures = self._failures_of_buddies()
+            if failure:
+                failures.append(f"'{self._server}': {failure}")
+            failure = _SEPARATOR.join(failures)
         now = self._machine.clock.wall()
         result = BackupResult(now, failure, now)
         if failure:
@@ -46,12 +49,16 @@ class BackupRecorder:
             self._warn(f"'mailha status' will not show this backup: {error}")
         history.share(self._machine, self._nodes)
 
-    def _would_hide_failure(self) -> bool:
-        """Return True if the record has the failed backup of another mail server."""
+    def _failures_of_buddies(self) -> list[str]:
+        """Return the recorded failures of the other mail servers, which this result must keep."""
         history.share(self._machine)
         last = history.read(self._machine).backup
-        failed = re.match(r"'(\S+)': ", last.failure) if last else None
-        return failed is not None and failed[1] != self._server
+        failures = []
+        for failure in last.failure.split(_SEPARATOR) if last else ():
+            server = re.match(r"'(\S+)': ", failure)
+            if server and server[1] != self._server:
+                failures.append(failure)
+        return failures
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
