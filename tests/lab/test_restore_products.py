@@ -144,6 +144,7 @@ def test_bluemind_is_restored_on_a_fresh_machine(bluemind, version):
     earlier = back_up_and_lose_pair(bluemind, account, uninstall)
     # bm-core binds to the floating address.
     output = succeed(bluemind, "alice", "restore", DIRECTORY, "--yes")
+    assert "load the dump of postgresql@" in output
     assert re.findall(r"warning: (\S+)", output) == ["bm-core.service"]
     open_and_reboot(bluemind, account, earlier)
     assert next_uid(bluemind, user.email, user.password) > MIN_UID_GAP

@@ -83,6 +83,9 @@ def test_each_path_is_listed_once_at_its_usual_location(tmp_path):
 
 
 @pytest.mark.parametrize("running, site, members, files", [
+    # BlueMind's agent chooses the instance, so the site lists only the template.
+    ("postgresql@15-main", Contents("bluemind", guarded={"postgresql@.service": "mail"}), MAIL,
+     ["postgresql@15-main.sql"]),
     ("mariadb postgresql@15-main", Contents(), MAIL, ["mariadb.sql", "postgresql@15-main.sql"]),
     ("", Contents(), DATABASE + MAIL, ["mariadb.sql"]),
     # slapd is down, MariaDB belongs to the machine, and postgresql.service has no process.

@@ -23,7 +23,7 @@ from mailha.products.dumps import DUMPS, client_command, kind_of
 from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
-from mailha.site import addresses, service
+from mailha.site import addresses, service, unit_guards
 from mailha.site.model import STORAGE, SYNC
 from mailha.site.places import is_within, topmost
 from mailha.sync.profiles import PROFILES
@@ -223,7 +223,8 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
     units = {*(line.split()[0] for line in running.splitlines() if line.strip()),
              *(unit.name for unit in site.units if unit.daemon)}
     if site.group:      # with a site list, a database outside it belongs to the machine
-        units &= {*site.guarded, *(unit.name for unit in site.units)}
+        patterns = [*map(unit_guards.pattern, site.guarded), *(unit.name for unit in site.units)]
+        units = {unit for unit in units if any(fnmatch(unit, pattern) for pattern in patterns)}
     result = []
     for dump in DUMPS:
         names = [unit.removesuffix(".service") for unit in sorted(units)

@@ -14,6 +14,7 @@ from typing import Iterator
 
 from mailha.common import errors
 from mailha.node import mounts
+from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.products.dumps import kind_of
@@ -224,7 +225,7 @@ class MachineRestore(Restore):
         failed = []
         for names in filter(None, stages):
             units.reset_failed(self.node, names)
-            failed += units.start(self.node, names)
+            failed += _without_skipped(self.node, units.start(self.node, names))
 
         def closed_ports() -> list[int]:
             listening = {listener.port for listener in machine.sockets.listeners()}
@@ -241,6 +242,16 @@ class MachineRestore(Restore):
         if self.record.is_opening:
             self.node.remove(f"{DIRECTORY}/{record.NAME}")
         return "\n".join(f"warning: {name} did not start; see its journal" for name in failed)
+
+
+def _without_skipped(node: Node, names: list[str]) -> list[str]:
+    """Leave out the units that their own condition turns off."""
+    states = units.properties(node, names, "ConditionResult", "ConditionTimestamp")
+    skipped = set()
+    for name, state in states.items():
+        if state.get("ConditionResult") == "no" and state.get("ConditionTimestamp"):
+            skipped.add(name)
+    return [name for name in names if name not in skipped]
 
 
 def _start_order(site: Contents) -> list[list[str]]:
