@@ -7,9 +7,7 @@ import argparse
 import resource
 
 from busysite import deliveries, load, users
-from failover.cluster import NotInTime
 from failovertime import cli, report, rounds
-from failovertime.pairs import NotMeasured
 from sidebyside import command, machine
 
 DESCRIPTION = """\
@@ -36,11 +34,8 @@ def run(options: argparse.Namespace) -> int:
             load.fill_queue(pair)
         results = rounds.measure(pairs, options.runs, users.waiting)
         _, by_hand = pairs
-        try:
-            by_hand.add_portblock()
-            results.update(rounds.measure([by_hand], options.runs, users.waiting))
-        except (NotMeasured, NotInTime) as error:  # no target depends on these figures
-            command.say(f"portblock is not measured: {error}")
+        by_hand.add_portblock()
+        results.update(rounds.measure([by_hand], options.runs, users.waiting))
     is_fast = cli.print_results(load.SITE, results, options)
     of_users = users.verdicts(results)
     print(f"\n{users.table(results)}\n\n{report.verdict_lines(of_users)}")

@@ -14,10 +14,10 @@ import statistics
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import Iterator
+from typing import Callable, Iterator, Sequence
 
 from busysite import load
-from failovertime.pairs import BySetup, NotMeasured, Pair
+from failovertime.pairs import WITH_PORTBLOCK, BySetup, NotMeasured, Pair
 from failovertime.report import Results
 from failovertime.rounds import Returns, Run
 from mailserver.pairs import ADDRESS
@@ -33,9 +33,10 @@ AGE = 25.0
 PATIENCE = 45.0
 """Seconds to wait for the programs once new connections get mail."""
 
-TARGET_SECONDS, TARGET_ERRORS = 30.0, 10
-
 Session = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Choice = Callable[[list[float]], float]
+
+_PROGRAMS: dict[str, Choice] = {"median": statistics.median, "last": max}
 
 
 @contextlib.contextmanager
@@ -102,12 +103,12 @@ async def _begin_idle(user: int) -> Session:
 
 
 def _delays(run: Run) -> list[float]:
-    """Return the seconds from the opening of the port to the return of each program."""
-    return [moment - run.listening for moment in run.returns.times.values()]
+    """Return the seconds from the fault to the return of each program."""
+    return [moment - run.begin for moment in run.returns.times.values()]
 
 
 def table(results: Results) -> str:
-    """Return a row for each run. The times count from the moment at which IMAP listens again."""
+    """Return a row for each run. The times count from the fault."""
     rows = []
     for (fault, pair), runs in results.items():
         for run in runs:
@@ -120,14 +121,21 @@ def table(results: Results) -> str:
 
 
 def verdicts(results: Results) -> dict[str, bool]:
-    """Return each target with the worst run of the pair made by setup, and whether it is met."""
+    """Return each target with its measurement, and whether it is met."""
     met = {}
     for fault in load.SITE.faults:
-        runs = results[fault, BySetup.title]
+        runs, peer = results[fault, BySetup.title], results[fault, WITH_PORTBLOCK]
         back = min(len(run.returns.times) for run in runs)
-        last = max(max(_delays(run), default=math.inf) for run in runs)
         errors = max(len(run.returns.with_error) for run in runs)
         met[f"{fault}: {back} of {load.SESSIONS} programs are back"] = back == load.SESSIONS
-        met[f"{fault}: last after {last:.1f} s, target {TARGET_SECONDS:g}"] = last <= TARGET_SECONDS
-        met[f"{fault}: {errors} saw an error, target {TARGET_ERRORS}"] = errors <= TARGET_ERRORS
+        met[f"{fault}: {errors} saw an error"] = not errors
+        for name, choose in _PROGRAMS.items():
+            ratio = _typical(runs, choose) / _typical(peer, choose)
+            line = f"{fault}, {name} program: {ratio:.2f} of the time with portblock, target 1"
+            met[line] = ratio <= 1
     return met
+
+
+def _typical(runs: Sequence[Run], choose: Choice) -> float:
+    """Return the median over the runs of one program's delay."""
+    return statistics.median(choose(_delays(run) or [math.inf]) for run in runs)

@@ -12,7 +12,7 @@ from typing import Callable, Iterator
 
 from failover.cluster import NotInTime
 from failover.mailboxes import Refused
-from failovertime import report, rounds
+from failovertime import drbd, report, rounds
 from failovertime.pairs import ByHand, BySetup, NotMeasured
 from failovertime.sites import SITES, Site
 from sidebyside import command, machine
@@ -21,8 +21,8 @@ from twonode.lab import LabError
 DESCRIPTION = """\
 Measure the seconds without mail after a fault, in a pair made by 'mailha setup' and in the same
 site built by hand. Both pairs run at the same time, and get each fault in turn. Each site takes
-10 to 20 minutes. The exit code is 0 if all targets are met, 1 if not, and 2 if nothing could be
-measured."""
+10 to 20 minutes. With DRBD, the pairs run one after the other, which takes about an hour. The exit
+code is 0 if all targets are met, 1 if not, and 2 if nothing could be measured."""
 
 
 @contextlib.contextmanager
@@ -51,6 +51,9 @@ def print_results(site: Site, results: report.Results, options: argparse.Namespa
 
 def measure(site: Site, options: argparse.Namespace) -> bool:
     """Measure one site; return whether it meets its targets."""
+    if site.has_drbd:
+        options = argparse.Namespace(**{**vars(options), "token": drbd.TOKEN})
+        return print_results(site, drbd.measure(site, options.runs), options)
     with both_pairs(site, options.token) as pairs:
         results = rounds.measure(pairs, options.runs)
     return print_results(site, results, options)

@@ -45,17 +45,16 @@ class Clients:
 
     accepted: Message-ID -> when the message was acknowledged. logins: when the inbox was opened.
     seen: Message-ID -> when it was first seen as the newest message in the inbox.
-    connected: port -> when it has accepted a connection.
     """
 
-    def __init__(self, lab: Lab, account: Account) -> None:
+    def __init__(self, lab: Lab, account: Account, slowness: int = 1) -> None:
         self._lab = lab
+        self._slowness = slowness
         self._account = account
         self._numbers = itertools.count(1)
         self.accepted: dict[str, float] = {}
         self.logins: list[float] = []
         self.seen: dict[str, float] = {}
-        self.connected: dict[int, list[float]] = {25: [], 143: []}
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -63,7 +62,7 @@ class Clients:
         end = threading.Event()
 
         def repeat(attempt: Callable[[], None]) -> None:
-            while not end.wait(PAUSE):
+            while not end.wait(PAUSE * self._slowness):
                 with contextlib.suppress(OSError, imaplib.IMAP4.error):
                     attempt()
 
@@ -101,8 +100,7 @@ class Clients:
 
     def _port(self, number: int) -> mail.Connect:
         def connect(timeout: float) -> socket.socket:
-            connection = self._lab.connect(ADDRESS, number, CONNECT_TIMEOUT)
-            self.connected[number].append(time.time())
+            connection = self._lab.connect(ADDRESS, number, CONNECT_TIMEOUT * self._slowness)
             connection.settimeout(timeout)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             return connection

@@ -24,6 +24,8 @@ TIMEOUT = 600.0
 FIRMWARE = 12.0
 """Seconds until a fenced node boots. It must not take the CPU from the failover."""
 
+WITH_PORTBLOCK = "by hand, portblock"
+
 REPAIR_PORTBLOCK = "sed -i '/DROP${w}/s/${1}/[tcp6]*/' /usr/lib/ocf/resource.d/heartbeat/portblock"
 """Debian 12's iptables lists TCP as "6". The agent then misses its own rule, and never unblocks."""
 
@@ -47,6 +49,7 @@ class Pair(abc.ABC):
     disk: str
     address: str
     lab: Lab
+    kind: type[Lab] = Lab
 
     def __init__(self, site: Site, token: int) -> None:
         self.site = site
@@ -80,7 +83,10 @@ class Pair(abc.ABC):
         if any(self.lab.online(node) != set(NODES) for node in NODES):
             return ""
         state = parse(self.query(NODES[0], "crm_resource --wait >&2; crm_mon -1 --output-as=xml"))
-        if not state or not all(state.active.values()) or self.site.has_watchdog and not all(
+        # DRBD has other roles than Started.
+        if not state or not all(state.active[name] for name in state.active if "drbd" not in name):
+            return ""
+        if self.site.has_watchdog and not all(
                 re.search(r"Total votes: +3|2Node", self.query(node, "corosync-quorumtool -s"))
                 for node in NODES):
             return ""
@@ -97,7 +103,7 @@ class BySetup(Pair):
         self.lab = pairs.machines(
             name, site.archive, site.mebibytes, disks=site.disks, provision=site.provision,
             post_seconds=FIRMWARE, watchdogs=NODES if site.has_watchdog else (),
-            witness=WITNESS if site.has_watchdog else "")
+            witness=WITNESS if site.has_watchdog else "", kind=self.kind)
 
     def build(self) -> None:
         """Call setup until it has finished: the tests of BMC and watchdog restart alice."""
@@ -106,7 +112,7 @@ class BySetup(Pair):
             answers += ["watchdog: witness", f"witness: {WITNESS}", "reset.alice: yes",
                         "reset.bob: yes"]
         lab.up(wait=False)
-        pairs.build(lab, self.site.script, answers)
+        self._install(answers)
         if "nftables" in self.site.archive.packages:        # as in Debian's standard system
             for node in NODES:
                 sh(lab, node, f"{INSTALL} nftables")
@@ -116,6 +122,9 @@ class BySetup(Pair):
         self.disk, self.address = (
             re.findall(rf"(\S+)\s+\(ocf:+heartbeat:{agent}\)", sh(lab, "alice", "crm_mon -1r"))[0]
             for agent in ("Filesystem", "IPaddr2"))
+
+    def _install(self, answers: list[str]) -> None:
+        pairs.build(self.lab, self.site.script, answers)
 
     def _call_setup(self) -> bool:
         """Return whether setup has finished. Raises NotMeasured if another call would not help."""
@@ -147,12 +156,14 @@ class ByHand(Pair):
 
     title = "by hand"
     disk, address = "disk", "address"
+    device = "/dev/san-mail"
 
     def __init__(self, name: str, site: Site, token: int) -> None:
         super().__init__(site, token)
-        self.lab = Lab(name, disks={"mail": site.mebibytes, **site.disks}, layers=(site.archive,),
-                       post_seconds=FIRMWARE,
-                       provision=[configuration.install_secret, self._set_token, *site.provision])
+        self.lab = self.kind(
+            name, disks={"mail": site.mebibytes, **site.disks}, layers=(site.archive,),
+            post_seconds=FIRMWARE,
+            provision=[configuration.install_secret, self._set_token, *site.provision])
 
     def _set_token(self, node: str, disk: Path) -> None:
         path = disk / "etc/corosync/corosync.conf"
@@ -160,23 +171,26 @@ class ByHand(Pair):
 
     def build(self) -> None:
         """Install the site on both nodes, link its data to the shared disk, and load the group."""
-        lab, units = self.lab, " ".join(self.site.units)
-        lab.up()
+        self.lab.up()
         for node in NODES:
-            sh(lab, node, self.site.script)
-            sh(lab, node, f"""
-                SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet --now postfix {units}
-                mkdir /srv/mail; mount /dev/san-mail /srv/mail
-                for path in {' '.join(self.site.directories)}; do
-                    [ -e /srv/mail$path ] || cp -a --parents $path /srv/mail
-                    mv $path $path.old; ln -s /srv/mail$path $path
-                done
-                umount /srv/mail; sync""")
+            sh(self.lab, node, self.site.script)
+            self._link_data(node)
         self._load(self._configuration())
+
+    def _link_data(self, node: str) -> None:
+        units = " ".join(self.site.units)
+        sh(self.lab, node, f"""
+            SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet --now postfix {units}
+            mkdir /srv/mail; mount {self.device} /srv/mail
+            for path in {' '.join(self.site.directories)}; do
+                [ -e /srv/mail$path ] || cp -a --parents $path /srv/mail
+                mv $path $path.old; ln -s /srv/mail$path $path
+            done
+            umount /srv/mail; sync""")
 
     def add_portblock(self) -> None:
         """Block the ports before the address starts; unblock and tickle them after the services."""
-        self.title = "by hand, portblock"
+        self.title = WITH_PORTBLOCK
         for node in NODES:
             sh(self.lab, node, f"{INSTALL} iptables; {REPAIR_PORTBLOCK}")
         sh(self.lab, self.wait_until_idle(), "mkdir /srv/mail/tickle")
@@ -195,7 +209,7 @@ class ByHand(Pair):
         names = {unit: unit.rstrip("@-") for unit in self.site.units}
         return "\n".join([
             "property stonith-enabled=true", "rsc_defaults resource-stickiness=100",
-            "primitive disk ocf:heartbeat:Filesystem params device=/dev/san-mail "
+            f"primitive disk ocf:heartbeat:Filesystem params device={self.device} "
             "directory=/srv/mail fstype=ext4 op monitor interval=20s",
             f"primitive address ocf:heartbeat:IPaddr2 params ip={ADDRESS} cidr_netmask=24 "
             "op monitor interval=10s",

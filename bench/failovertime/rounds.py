@@ -51,7 +51,7 @@ def _no_load(pair: Pair) -> ContextManager[Returns]:
 class Run:
     """One fault. figures, phases: seconds by name. lost: acknowledged messages.
 
-    listening: when the new node first accepted a connection for IMAP.
+    begin: the last accepted message before the outage. A switchover's checks come before it.
     """
 
     figures: dict[str, float]
@@ -59,7 +59,7 @@ class Run:
     lost: int
     timeline: list[str]
     returns: Returns = field(default_factory=Returns)
-    listening: float = math.nan
+    begin: float = math.nan
 
 
 def measure(pairs: Sequence[Pair], runs: int, load: Load = _no_load
@@ -87,7 +87,7 @@ def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
     if fault != SWITCHOVER and pair.coordinator() != active:
         pair.switch_over(active)
         active = pair.wait_until_idle()
-    clients = Clients(lab, pair.site.account)
+    clients = Clients(lab, pair.site.account, pair.site.slowness)
     with load(pair) as returns, clients.running():
         wait_for("messages are delivered", lambda: len(clients.seen) > 5, TIMEOUT)
         begin = time.time()
@@ -96,7 +96,8 @@ def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
         else:
             (lab.pull_plug if fault == PULLED_PLUG else lab.poweroff)(active)
         later = time.time()
-        while not clients.delivered_since(later) and time.time() < later + LONGEST:
+        deadline = later + LONGEST * pair.site.slowness
+        while not clients.delivered_since(later) and time.time() < deadline:
             time.sleep(0.5)
     happenings = record.since(lab, NODES, begin, other(active))
     if fault == PULLED_PLUG:
@@ -106,11 +107,9 @@ def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
         return Run(dict.fromkeys(FIGURES, math.inf), {}, _lost(pair, clients), [], returns)
     gap = clients.smtp_gap()
     durations = phases(happenings, pair.disk, gap)
-    mounted = gap.end - durations["start"]
-    listening = min(moment for moment in clients.connected[143] if moment > mounted)
     return Run(clients.figures(), durations, _lost(pair, clients),
                [f"{happening.when - gap.begin:6.2f} {happening.text}" for happening in happenings],
-               returns, listening)
+               returns, gap.begin)
 
 
 def phases(happenings: Sequence[Happening], disk: str, gap: Gap) -> dict[str, float]:

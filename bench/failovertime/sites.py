@@ -32,6 +32,7 @@ class Site:
     units: that pair starts these, in this order.
     targets: (fault, figure) -> the largest allowed ratio of mailha's time to that pair's time.
     mebibytes: the size of the mail disk.
+    slowness: the clients' pauses and time limits are this many times as long.
     """
 
     title: str
@@ -45,7 +46,9 @@ class Site:
     provision: Sequence[Provision] = ()
     disks: Mapping[str, int] = field(default_factory=dict)
     has_watchdog: bool = False
+    has_drbd: bool = False
     mebibytes: int = 1024
+    slowness: int = 1
 
 
 _NO_SLOWER = {(fault, figure): 1.0 for fault in (POWER_CUT, SWITCHOVER)
@@ -62,6 +65,8 @@ SITES = {
     "dovecot": _DOVECOT,
     "watchdog": replace(_DOVECOT, title="Dovecot, Postfix; watchdog", targets={},
                         faults=(PULLED_PLUG,), has_watchdog=True),
+    "drbd": replace(_DOVECOT, title="Dovecot, Postfix; DRBD on emulated kernels", targets={},
+                    has_drbd=True, mebibytes=256, slowness=10),
     "full": Site(
         "full site", sites.FOR_PROVIDER, sites.PROVIDER, _ANNA,
         ("/var/vmail", "/var/spool/postfix", "/var/lib/mysql", "/var/lib/redis", "/var/lib/rspamd"),

@@ -19,7 +19,6 @@ _ANSWERS = f"""\
 other: bob
 bmc-user: {BMC_OPERATOR}
 bmc-password: {BMC_PASSWORD}
-disk: /dev/san-mail
 address: {ADDRESS}
 reset.alice: no
 reset.bob: no
@@ -27,13 +26,13 @@ reset.bob: no
 
 
 def machines(name: str, archive: Recipe, mebibytes: int, *, disks: Mapping[str, int] = {},
-             provision: Sequence[Provision] = (), **options: Any) -> Lab:
+             provision: Sequence[Provision] = (), kind: type[Lab] = Lab, **options: Any) -> Lab:
     """Return a lab that is not up yet. mebibytes: the size of the mail disk. Others: see Lab."""
-    return Lab(name, disks={"mail": mebibytes, **disks}, layers=(archive,),
-               provision=[_without_cluster, *provision], **options)
+    return kind(name, disks={"mail": mebibytes, **disks}, layers=(archive,),
+                provision=[_without_cluster, *provision], **options)
 
 
-def build(lab: Lab, site: str, answers: Sequence[str] = ()) -> None:
+def build(lab: Lab, site: str, answers: Sequence[str] = (), disk: str = "/dev/san-mail") -> None:
     """Build a site on alice, and allow SETUP to log in to bob. The lab may still be booting.
 
     answers: further lines for the answers file.
@@ -42,7 +41,8 @@ def build(lab: Lab, site: str, answers: Sequence[str] = ()) -> None:
         sh(lab, node, "until systemctl start basic.target; do sleep 1; done; ssh-keygen -A; "
            "systemctl enable --now ssh")
     sh(lab, "alice", site)
-    lab.copy_in("alice", "/root/answers", "\n".join([_ANSWERS, *answers, ""]).encode(), 0o600)
+    lines = [_ANSWERS, f"disk: {disk}", *answers, ""]
+    lab.copy_in("alice", "/root/answers", "\n".join(lines).encode(), 0o600)
     sh(lab, "bob", re.findall(r"mailha setup --join '.*'", sh(lab, "alice", SETUP, check=False))[0])
 
 

@@ -50,6 +50,7 @@ bmcservers        the processes of the BMCs
 launcher          starts the supervisor, and cleans up after it
 supervisor        the process on which the whole lab depends
 lab               the interface for tests and the demo
+kernels           a lab whose machines have kernels of their own
 provider          routes an address of a rented lab on request
 evidence          saves the logs of the machines after a failure
 preflight         checks whether this host can run a lab

@@ -8,9 +8,9 @@ from xml.etree import ElementTree
 
 import dovecot_site
 from bare_machines import let_in, machines, set_up_unattended
-from kernels import Kernels
 from mailserver.recipe import DOVECOT
 from mirrored import LONG_PAUSE, LONG_TIMEOUT, disable_throttling, query
+from twonode.kernels import Kernels
 from waiting import wait_for
 from whole_sites import sh, words
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import shutil
 
 from bare_machines import booted
-from kernels import WITHOUT_PRESET, Kernels
 from mirrored import LONG_PAUSE, LONG_TIMEOUT, query
 from twonode import layer
+from twonode.kernels import WITHOUT_PRESET, Kernels
 from twonode.layer import Recipe
 from twonode.plan import LAN, MANAGEMENT
 from twonode.supervisor import OUTSIDE

@@ -15,9 +15,9 @@ import pytest
 
 from bare_machines import (ADDRESS, MAKE_MAILBOX, answer, answer_until_restart, drill, let_in,
                            log_in, machines)
-from kernels import Kernels
 from mailserver.recipe import MAIL
 from mirrored import LONG_TIMEOUT, MIN_MESSAGES, active, disable_throttling, wait_for_both_copies
+from twonode.kernels import Kernels
 from waiting import wait_for
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]

@@ -18,9 +18,9 @@ from example_site import under_load
 from failover.cluster import Cluster
 from failover.product import NodeFile
 from failover.products import kopano
-from kernels import Kernels
 from kopano import provision
 from mirrored import LONG_TIMEOUT, Traffic, active, disable_throttling, wait_for_both_copies
+from twonode.kernels import Kernels
 from twonode.plan import INTERCONNECT
 from waiting import wait_for
 

@@ -9,9 +9,9 @@ import pytest
 from dovecot_site import PASSWORD
 from drbd_pair import USER, set_up, single_server, slow_down_operations
 from journeys import messages_to, succeed
-from kernels import PREPARATION
 from mailserver import next_release
 from mirrored import wait_for_both_copies
+from twonode.kernels import PREPARATION
 from whole_sites import sh
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]

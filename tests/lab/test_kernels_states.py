@@ -12,8 +12,8 @@ import drbd_records
 import pytest
 from bare_machines import machines
 from drbd_states import Recorder
-from kernels import Kernels
 from twonode import evidence
+from twonode.kernels import Kernels
 from whole_sites import sh
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]

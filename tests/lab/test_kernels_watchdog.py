@@ -12,11 +12,11 @@ import pytest
 
 import dovecot_site
 from bare_machines import booted, let_in, machines, set_up_unattended
-from kernels import Kernels
 from mailserver.recipe import DOVECOT
 from mirrored import LONG_TIMEOUT, active, disable_throttling, other, query, wait_for_both_copies
 from rented_pair import WITH_COMMAND, provider_of
 from test_kernels_dovecot import traffic  # noqa: F401 (a fixture)
+from twonode.kernels import Kernels
 from twonode.layer import Recipe
 from twonode.plan import LAN
 from waiting import wait_for

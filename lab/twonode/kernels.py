@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Machines with their own kernel, for tests with a real DRBD, which the lab's nodes lack.
+"""Machines with their own kernel, for a real DRBD, which the lab's nodes lack.
 
 Each machine is a user-mode Linux process that replaces a node's systemd. It uses the node's network
 interfaces and two of its disks, so the lab's networks, cables, power and BMCs work as usual. A
@@ -15,9 +15,10 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from typing import Any, Iterable, Mapping, Sequence
 
 from twonode import idracaccess, image, layer
-from twonode.lab import Lab
+from twonode.lab import Lab, Provision
 from twonode.layer import Recipe
 from twonode.network import card_commands
 from twonode.plan import NETWORKS, Plan
@@ -138,41 +139,77 @@ OnUnitActiveSec=1h
 """
 """For mailha-watch.timer. A probe each minute would take a third of a machine's only core."""
 
-SSH = ["ssh", "-q", "-i", idracaccess.KEY, "-o", "StrictHostKeyChecking=no",
-       "-o", "UserKnownHostsFile=/dev/null", "-o", "ConnectTimeout=60",
-       "-o", "ServerAliveInterval=5",
-       # A login takes seconds on these machines, so reuse the connection.
-       "-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath=/run/%h"]
+SSH = [
+    "ssh",
+    "-q",
+    "-i",
+    idracaccess.KEY,
+    "-o",
+    "StrictHostKeyChecking=no",
+    "-o",
+    "UserKnownHostsFile=/dev/null",
+    "-o",
+    "ConnectTimeout=60",
+    "-o",
+    "ServerAliveInterval=5",
+    # A login takes seconds on these machines, so reuse the connection.
+    "-o",
+    "ControlMaster=auto",
+    "-o",
+    "ControlPersist=60",
+    "-o",
+    "ControlPath=/run/%h",
+]
 
 
 class Kernels(Lab):
     """A lab of machines with their own kernel. disks: the MiB of each machine's /dev/ubdb."""
 
-    def __init__(self, name, *, disks, layers, provision, **options):
+    def __init__(
+        self,
+        name: str,
+        *,
+        disks: Mapping[str, int],
+        layers: Sequence[Recipe],
+        provision: Iterable[Provision],
+        **options: Any,
+    ) -> None:
         (size,) = disks.values()
-        super().__init__(name, init="/usr/sbin/kernel", layers=(*layers, ORDINARY),
-                         provision=[*provision, self._install],
-                         disks={"alice": 4096, "bob": 4096, "alice-mail": size, "bob-mail": size},
-                         **options)
+        super().__init__(
+            name,
+            init="/usr/sbin/kernel",
+            layers=(*layers, ORDINARY),
+            provision=[*provision, self._install],
+            disks={"alice": 4096, "bob": 4096, "alice-mail": size, "bob-mail": size},
+            **options,
+        )
 
-    def _install(self, node, disk):
+    def _install(self, node: str, disk: Path) -> None:
         """Install the kernel, the boot files and the lab's SSH key."""
         shutil.copytree(_kernel(), disk / KERNEL.lstrip("/"), symlinks=True)
         (disk / KERNEL.lstrip("/") / "usr/lib/uml/modules").rename(disk / "usr/lib/modules")
-        cards = [f"link set vec{number} name {network.interface}"
-                 for number, network in enumerate(NETWORKS)] + card_commands(self.plan, node)
-        key = subprocess.run(["ssh-keygen", "-y", "-f", disk / idracaccess.KEY.lstrip("/")],
-                             check=True, stdout=subprocess.PIPE, text=True).stdout
+        cards = [
+            f"link set vec{number} name {network.interface}"
+            for number, network in enumerate(NETWORKS)
+        ] + card_commands(self.plan, node)
+        key = subprocess.run(
+            ["ssh-keygen", "-y", "-f", disk / idracaccess.KEY.lstrip("/")],
+            check=True,
+            stdout=subprocess.PIPE,
+            text=True,
+        ).stdout
         cores = sorted(os.sched_getaffinity(0))
         core = cores[(os.getpid() + self.plan.number(node)) % len(cores)]
         for path, text, mode in (
-                (CORE_FILE.lstrip("/"), f"{core}\n", 0o644),
-                ("usr/sbin/kernel", INIT, 0o755), ("usr/sbin/lab-init", MACHINE_INIT, 0o755),
-                (PACKAGE_LIST, _packages_of([disk, *self.plan.layers]), 0o644),
-                ("etc/cards", "\n".join(cards) + "\n", 0o644),
-                ("etc/systemd/system/cards.service", NETWORK, 0o644),
-                ("usr/lib/systemd/system/mailha-watch.timer.d/lab.conf", HOURLY, 0o644),
-                ("root/.ssh/authorized_keys", key, 0o600)):
+            (CORE_FILE.lstrip("/"), f"{core}\n", 0o644),
+            ("usr/sbin/kernel", INIT, 0o755),
+            ("usr/sbin/lab-init", MACHINE_INIT, 0o755),
+            (PACKAGE_LIST, _packages_of([disk, *self.plan.layers]), 0o644),
+            ("etc/cards", "\n".join(cards) + "\n", 0o644),
+            ("etc/systemd/system/cards.service", NETWORK, 0o644),
+            ("usr/lib/systemd/system/mailha-watch.timer.d/lab.conf", HOURLY, 0o644),
+            ("root/.ssh/authorized_keys", key, 0o600),
+        ):
             (disk / path).parent.mkdir(parents=True, exist_ok=True)
             (disk / path).write_text(text)
             (disk / path).chmod(mode)
@@ -180,13 +217,14 @@ class Kernels(Lab):
         wants.mkdir(parents=True, exist_ok=True)
         (wants / "cards.service").symlink_to("/etc/systemd/system/cards.service")
 
-    def shutdown(self, node, timeout=120.0):
+    def shutdown(self, node: str, timeout: float = 120.0) -> None:
         """Stop the cluster on a machine, and power it off. A normal shutdown may hang."""
-        self.execute(node, ["sh", "-euc", "systemctl stop pacemaker corosync; sync"],
-                     timeout=timeout)
+        self.execute(
+            node, ["sh", "-euc", "systemctl stop pacemaker corosync; sync"], timeout=timeout
+        )
         self.poweroff(node)
 
-    def _write_disk(self, node):
+    def _write_disk(self, node: str) -> None:
         """Make the witness an ordinary node of the lab."""
         if node == self.plan.witness:
             init = self.places.machine_disk(node) / self.plan.init.lstrip("/")
@@ -194,34 +232,44 @@ class Kernels(Lab):
             init.symlink_to(Plan.init)
         super()._write_disk(node)
 
-    def separate(self, one, other):
+    def separate(self, one: str, other: str) -> None:
         """Drop all packets between two machines, until each of them reboots."""
         self._set_neighbours(one, other, "replace {} dev {} lladdr 02:00:00:00:00:ff nud permanent")
 
-    def reconnect(self, one, other):
+    def reconnect(self, one: str, other: str) -> None:
         """Undo `separate`."""
         self._set_neighbours(one, other, "flush to {} dev {} nud permanent")
 
-    def _set_neighbours(self, one, other, command):
+    def _set_neighbours(self, one: str, other: str, command: str) -> None:
         for node, peer in ((one, other), (other, one)):
-            self.execute(node, ["ip", "-batch", "-"], timeout=60, input="".join(
-                f"neigh {command.format(self.plan.address(peer, network), network.interface)}\n"
-                for network in NETWORKS))
+            self.execute(
+                node,
+                ["ip", "-batch", "-"],
+                timeout=60,
+                input="".join(
+                    f"neigh {command.format(self.plan.address(peer, network), network.interface)}\n"
+                    for network in NETWORKS
+                ),
+            )
 
-    def copy_logs(self, node, target):
+    def copy_logs(self, node: str, target: Path) -> None:
         """Copy /var/log out of a machine's file system, which may not have been unmounted."""
         if node == self.plan.witness:
             super().copy_logs(node, target)
             return
         target.mkdir(parents=True, exist_ok=True)
-        subprocess.run(["debugfs", "-c", "-R", f'rdump /var/log "{target}"',
-                        self.places.disk_image(node)], capture_output=True)
+        subprocess.run(
+            ["debugfs", "-c", "-R", f'rdump /var/log "{target}"', self.places.disk_image(node)],
+            capture_output=True,
+        )
 
-    def renew(self, node):
+    def renew(self, node: str) -> None:
         """Reset a powered-off machine to the node's files. Its second disk is kept."""
         (self.places.machine_disk(node) / "var/lib/copied").unlink()
 
-    def execute(self, node, argv, *, environment={}, **options):
+    def execute(
+        self, node: str, argv: Sequence[str], *, environment: Mapping[str, str] = {}, **options: Any
+    ) -> subprocess.CompletedProcess[str]:
         """Run a command on a machine, as root; see Lab."""
         if node == self.plan.witness:
             return super().execute(node, argv, environment=environment, **options)
@@ -231,16 +279,16 @@ class Kernels(Lab):
         return self.client(*SSH, f"root@{self.plan.address(node)}", shlex.join(command), **options)
 
 
-def _packages_of(layers):
+def _packages_of(layers: Iterable[Path | str]) -> str:
     """Return dpkg's list with the packages of all layers. Each layer's list hides those below."""
-    entries = {}
+    entries: dict[str, str] = {}
     for file in filter(Path.exists, [Path(directory, PACKAGE_LIST) for directory in layers]):
         for entry in file.read_text().strip().split("\n\n"):
             entries.setdefault(entry.strip().partition("\n")[0], f"{entry}\n\n")
     return "".join(entries.values())
 
 
-def _kernel():
+def _kernel() -> Path:
     """Return the directory with the kernel and its libraries; fetch it if it is missing.
 
     LAB_KERNEL names another directory with the same layout, for example with the DRBD 9 module.
@@ -254,7 +302,7 @@ def _kernel():
     return cached
 
 
-def _fetch_kernel(target):
+def _fetch_kernel(target: Path) -> None:
     """Extract the packages under a temporary name, and rename that directory to `target`."""
     with tempfile.TemporaryDirectory(prefix=".kernel-", dir=image.CACHE) as directory:
         bare, extracted = Path(directory) / "bare", Path(directory) / "made"
