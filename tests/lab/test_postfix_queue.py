@@ -125,10 +125,9 @@ def test_postfix_with_a_log_file_starts_after_a_crash_left_temporary_files(node)
 
 
 @pytest.mark.parametrize("has_long_ids", ["no", "yes"])
-def test_long_queue_does_not_delay_the_start_unless_it_was_copied(node, has_long_ids):
-    def postpones(limit):
-        return node.python(f"queue_files.LONG = {limit}\n"
-                           f"print(integrity.postpone_check(machine, '{LOCAL}', 60))") == "True"
+def test_check_delays_the_start_only_if_it_has_work_to_do(node, has_long_ids):
+    def postpones():
+        return node.python(f"print(integrity.postpone_check(machine, '{LOCAL}', 60))") == "True"
 
     node.sh(f"postconf -e enable_long_queue_ids={has_long_ids}")
     node.mount()
@@ -136,14 +135,16 @@ def test_long_queue_does_not_delay_the_start_unless_it_was_copied(node, has_long
     node.wait_for_deferred(3)
     node.stop()
     node.sh(f"touch {LOCAL}/corrupt/reported-by-the-check")
-    assert not postpones(3) and postpones(2)
+    assert postpones()
     node.sh("postfix start; ! grep reported-by-the-check /var/log/mail.log")
-    node.python(f"integrity.run_postponed_check(machine, '{LOCAL}', 60)")
-    wait_for("the check", lambda: "reported-by-the-check" in node.sh("cat /var/log/mail.log"))
     node.stop()
-    assert postpones(2)
+    for directory in f"{LOCAL}/trace", "/var/lib/postfix":
+        node.sh(f"rm -r {directory}")
+        assert not postpones()
+        node.sh("postfix post-install create-missing")
+        assert postpones()
     node.sh(f"cd {LOCAL}; cp -a deferred copy; rm -r deferred; mv copy deferred")
-    assert not postpones(2)
+    assert not postpones()
     node.sh(f"test ! -e {LOCAL}/quick-start")
 
 

@@ -92,8 +92,8 @@ class Postfix(MailServer):
             self.machine.systemd.start(PLAIN)
         if self._is_check_postponed:
             try:
-                integrity.run_postponed_check(self.machine, group.mount_points[0],
-                                              self.call.time_left() / 2)
+                integrity.start_postponed_check(self.machine, group.mount_points[0],
+                                                group.services[0].unit, self.call.time_left() / 2)
             except errors.Failed as error:
                 self.call.log.warning(f"cannot check the queue: {error}")
 
@@ -149,6 +149,9 @@ while the mail server is being restarted.
 start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messages in the node's
 local queue are moved to the shared queue. If Postfix has a different uid on this node, start first
 changes the owner of the queue; if a power cut interrupts that, the next start finishes it.
+
+Postfix accepts mail before it checks its files, unless a directory is missing, a message was
+copied, or its unit runs the check, as in Debian 13. 'postfix check' then follows in the background.
 
 After the start, mailha-flush-queue.service waits until the filters and the mail server listen, and
 then flushes the queue, unless defer_transports is set.

@@ -15,13 +15,17 @@ import re
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.products.postfix import queue_files
-from mailha.products.postfix.ownership import MAILDROP
+from mailha.products.postfix.ownership import MAILDROP, MESSAGES
 
 TEMPORARY_NAME = re.compile(r"\d+\.\d+")
 """The name of a new queue file. It gets its queue id before anything is written to it."""
 
 QUICK_START = "quick-start"
 """If this file is in the queue directory, `postfix start` removes it and skips the check."""
+
+CHECK_UNIT = "mailha-check-queue.service"
+
+_DIRECTORIES = (*MESSAGES, MAILDROP, "pid", "private", "public")
 
 
 def remove_temporary_files(queue: str) -> None:
@@ -45,32 +49,43 @@ def rename_copied_messages(machine: Machine, timeout: float) -> None:
 
 
 def postpone_check(machine: Machine, queue: str, timeout: float) -> bool:
-    """Let Postfix accept mail before it checks a long queue. Return True if it will.
+    """Let Postfix accept mail before it checks its files. Return True if it will.
 
-    A message that was copied needs a new queue id first, so the check is not postponed then.
+    The check stays first if it has work to do: it creates missing directories, and gives a message
+    that was copied a new queue id.
     """
     flag = pathlib.Path(machine.root + queue, QUICK_START)
 
-    def decide() -> bytes:
+    def decide(data_directory: str) -> bytes:
         flag.unlink(missing_ok=True)
-        directory = str(flag.parent)
-        if not queue_files.is_long(directory) or not all(
-            map(queue_files.is_original, queue_files.messages(directory))
-        ):
+        needed = [
+            machine.root + data_directory,
+            *(f"{flag.parent}/{name}" for name in _DIRECTORIES),
+        ]
+        if not all(map(os.path.isdir, needed)):
+            return b""
+        if not all(map(queue_files.is_original, queue_files.messages(str(flag.parent)))):
             return b""
         flag.touch(exist_ok=False)
         return b"postponed"
 
     try:
-        return bool(machine.children.bounded(decide, timeout=timeout))
+        result = machine.children.run(["postconf", "-hx", "data_directory"], timeout=timeout)
+        data_directory = os.fsdecode(result.stdout).strip()
+        return bool(machine.children.bounded(lambda: decide(data_directory), timeout=timeout))
     except ChildFailed:
         return False
 
 
-def run_postponed_check(machine: Machine, queue: str, timeout: float) -> None:
-    """Check the queue of the running Postfix. Raises errors.Failed."""
+def start_postponed_check(machine: Machine, queue: str, unit: str, timeout: float) -> None:
+    """Check the files of the running Postfix in the background. Raises errors.Failed.
+
+    unit: Postfix's unit. systemd ends the check before that stops, so it never holds the disk.
+    """
     flag = f"{queue}/{QUICK_START}"
     if machine.files.exists(flag):
         machine.files.remove(flag)  # the distribution's unit does not call `postfix start`
-    else:
-        machine.children.run(["postfix", "check"], timeout=timeout)
+        return
+    command = ["systemd-run", "--no-block", "--collect", "--nice=19", f"--unit={CHECK_UNIT}"]
+    command += [f"--property={name}={unit}" for name in ("BindsTo", "After")]
+    machine.children.run([*command, "postfix", "check"], timeout=timeout)

@@ -9,7 +9,7 @@ import os
 from typing import Iterator
 
 LONG = 2000
-"""A queue with more messages is long: Postfix needs noticeable time to check it or to list it."""
+"""A queue with more messages is long: Postfix needs noticeable time to list it."""
 
 _QUEUES = ("maildrop", "incoming", "active", "deferred", "hold")
 
@@ -32,11 +32,6 @@ def messages(queue: str) -> Iterator[os.DirEntry[str]]:
 def count(queue: str, limit: int) -> int:
     """Return the number of messages, but at most `limit`. Raises OSError."""
     return sum(1 for _ in itertools.islice(messages(queue), limit))
-
-
-def is_long(queue: str) -> bool:
-    """Return True if the queue has more than LONG messages. Raises OSError."""
-    return count(queue, LONG + 1) > LONG
 
 
 def is_original(message: os.DirEntry[str]) -> bool:
