@@ -88,6 +88,20 @@ def test_stop_ends_all_sessions(node):
     assert node.call("monitor").code == 7
 
 
+def test_stop_does_not_wait_for_the_sleeping_master(node):
+    def is_cut_short():
+        assert node.call("start").code == 0
+        run = node.sh("systemctl show --value -p InvocationID dovecot").strip()
+        stopped = node.call("stop")
+        assert stopped.code == 0, stopped
+        assert "Failed" not in node.sh(f"journalctl --sync; journalctl INVOCATION_ID={run}")
+        node.sh("test ! -e /run/dovecot/master.pid")
+        return "SIGUSR2" in str(stopped)
+
+    # On a busy machine, the master may wake up before the agent looks.
+    wait_for("a stop that ends the sleep", is_cut_short)
+
+
 def test_mailbox_opens_after_crash_although_its_lock_names_a_running_process(node):
     """The PID of the dead node's process may belong to any process on this node."""
     maildir = f"{DIRECTORY}/{DOMAIN}/anna/Maildir"
@@ -350,6 +364,14 @@ def test_too_many_clients_do_not_restart_postfix(postfix, settings, cause):
         postfix.await_served(2)
         assert_degraded(postfix, cause, **POSTFIX)
     wait_for("a free smtpd", lambda: postfix.call("monitor", level=10, **POSTFIX).code == 0)
+
+
+def test_queue_is_checked_although_postfix_starts_first(postfix):
+    assert postfix.call("start", **POSTFIX).code == 0
+    assert postfix.call("stop", **POSTFIX).code == 0
+    postfix.sh(f"touch {DIRECTORY}/queue/corrupt/reported-by-the-check")
+    assert postfix.call("start", **POSTFIX).code == 0
+    wait_for("the check", lambda: "reported-by-the-check" in postfix.sh("cat /var/log/mail.log"))
 
 
 def test_port_25_that_a_reload_has_closed_is_no_failure(postfix):

@@ -75,6 +75,10 @@ _ENVIRONMENT = """\
 # The same on all nodes.
 Environment={}
 """
+_CLEAN_SIGNAL = """\
+# The agent sends this at the end of a stop, when the main process only sleeps.
+SuccessExitStatus={}
+"""
 
 
 class GuardNotInEffect(errors.Failed):
@@ -200,7 +204,8 @@ def text(resource: str, service: Service, mount_points: Sequence[str] = ()) -> s
     # agent checks the disks before it starts them.
     return condition(resource, mount_points if service.alone and service.touches_data else ()) + (
         _RESTART_BY_SYSTEMD.format(stop_timeout) if service.alone else _RESTART_BY_PACEMAKER) + (
-        _ENVIRONMENT.format(service.environment) if service.environment else "")
+        _ENVIRONMENT.format(service.environment) if service.environment else "") + (
+        _CLEAN_SIGNAL.format(service.clean_signal) if service.clean_signal else "")
 
 
 def condition(resource: str, mount_points: Sequence[str] = ()) -> str:

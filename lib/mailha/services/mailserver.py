@@ -170,6 +170,9 @@ class MailServer:
         """Return True if the service is doing work that must not be interrupted."""
         return False
 
+    def while_stopping(self, state: Health) -> None:
+        """Called at each check of a service that has been asked to stop. It must not raise."""
+
     def group_to_stop(self) -> Group:
         """Return the services to stop in addition to those that the start action recorded."""
         return self.bare_group()

@@ -101,6 +101,8 @@ class Service(NamedTuple):
     """True if mail works without it. This sets the default of the 'optional_services' parameter."""
     environment: str = ""
     """An environment variable that its unit needs, in the form "NAME=VALUE"."""
+    clean_signal: str = ""
+    """A signal that only the agent sends, and that systemd must take for a clean exit."""
 
     # The releases and installations that include it
 

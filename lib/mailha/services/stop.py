@@ -120,7 +120,7 @@ def _stop_group(server: MailServer) -> Group:
     records.remove_or_warn(call, machine)
     manager = manager_of(machine, group, dict)
     Stop(machine, group, manager, deadline=server.deadline, log=call.log,
-         must_not_interrupt=server.must_not_interrupt).run()
+         must_not_interrupt=server.must_not_interrupt, while_stopping=server.while_stopping).run()
     return group
 
 
@@ -139,7 +139,8 @@ def _group_to_stop(server: MailServer, record: Group | None) -> Group:
         # which depend on what is mounted now.
         services[service.name] = recorded._replace(
             search=service.search, stop_timeout=service.stop_timeout, masters=service.masters,
-            after=service.after, blocks_others=service.blocks_others)
+            after=service.after, blocks_others=service.blocks_others,
+            clean_signal=service.clean_signal)
     # If systemd is not running now, the recorded manager cannot be used.
     manager = configured.manager if not server.machine.systemd.running() else record.manager
     return record._replace(manager=manager, services=list(services.values()))
@@ -151,17 +152,20 @@ class Stop:
     manager: stops the units.
     deadline: when the stop must return, according to machine.clock.
     must_not_interrupt: returns True if a service may exceed its stop timeout, up to the deadline.
+    while_stopping: see MailServer.
     """
 
     def __init__(self, machine: Machine, group: Group, manager: Manager, *,
                  deadline: float, log: Output,
-                 must_not_interrupt: Callable[[Health], bool] = lambda state: False) -> None:
+                 must_not_interrupt: Callable[[Health], bool] = lambda state: False,
+                 while_stopping: Callable[[Health], None] = lambda state: None) -> None:
         self._machine = machine
         self._group = group
         self._manager = manager
         self._deadline = deadline
         self._log = log
         self._must_not_interrupt = must_not_interrupt
+        self._while_stopping = while_stopping
         self._signalled = _Signalled(machine, group.resource)
         self._requested_at: dict[str, float] = {}
         self._stopping_since: dict[str, float] = {}
@@ -227,6 +231,7 @@ class Stop:
                 else:
                     self._stopping_since.setdefault(state.service.name, now)
                     self._request_stop(state)
+                    self._while_stopping(state)
             count = sum(len(state.processes) for state in running)
             pause = max(health.poll_interval(now - begin), min(1.0, count * PAUSE_PER_PROCESS))
             # Do not sleep past the end of the wave, and sleep only briefly after SIGKILL.

@@ -7,6 +7,7 @@ validation   checks that this node can run Dovecot
 doveconf     reads the settings
 places       finds the mail directories in the settings and the user database
 locks        removes the lock files that a crash has left
+last_pause   ends the second for which the master sleeps at a stop
 userdb       queries the user database as LMTP does
 limits       asks the master which services are full
 doveadm      lists users and their messages

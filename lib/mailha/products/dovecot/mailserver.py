@@ -19,7 +19,7 @@ from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
-from mailha.products.dovecot import doveconf, limits, locks, places, userdb
+from mailha.products.dovecot import doveconf, last_pause, limits, locks, places, userdb
 from mailha.products.dovecot.profile import NAME, SERVICE
 from mailha.products.dovecot.validation import DovecotValidation, require_mail_disks
 from mailha.services import causes, health, managers, records, silence
@@ -292,6 +292,17 @@ class Dovecot(MailServer):
                 resource_path(SAVED_USERS_DIRECTORY, self.call.resource)).decode().split("\n")[:-1]
         except OSError:
             return []
+
+    # stop
+
+    def while_stopping(self, state: Health) -> None:
+        """Do not wait for a master that only sleeps."""
+        base_directory = os.path.dirname(_userdb_socket(state.service))
+        try:
+            if base_directory and last_pause.end(self.machine, state, base_directory):
+                self.call.log.info("all sessions have ended; sent SIGUSR2 to the sleeping master")
+        except (errors.MailhaError, OSError) as error:
+            self.call.log.debug(f"waiting for the master: {error}")
 
     def clean_up(self, group: Group) -> None:
         """Remove the file with the saved users."""

@@ -27,6 +27,7 @@ SERVICE = Service(
     helpers=[f"{path}/{name}" for path in _PROGRAM_DIRECTORIES for name in _DAEMONS],
     tools=["/usr/bin/doveadm",
            *(f"{path}/{name}" for path in _PROGRAM_DIRECTORIES for name in _TOOLS)],
+    clean_signal="SIGUSR2",     # the master catches or ignores those that are clean by default
     # Dovecot waits two minutes for a Maildir lock held by a process on another host. With the same
     # host name on all nodes, the node that takes over sees at once that the process is dead.
     environment=f"DOVECOT_HOSTNAME={HOST_NAME}")
