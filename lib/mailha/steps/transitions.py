@@ -31,12 +31,18 @@ FENCING_TIMEOUT = 180.0
 
 SIMULATION_TIMEOUT = 120.0
 
-SNAPSHOT = """sleep 1
+SNAPSHOT = """dc=$(crmadmin --quiet --dc_lookup --timeout=1000ms 2>/dev/null) || :
+for _ in 1 2 3 4 5; do
+    sleep 1; crmadmin --status="$dc" --timeout=1000ms 2>&1 | grep -q S_TRANSITION_ENGINE || break
+done
 CIB_shadow_dir=$(mktemp -d -p /run); export CIB_shadow_dir; trap 'rm -r "$CIB_shadow_dir"' EXIT
 cd "$CIB_shadow_dir"; cibadmin --query >cib
 crm_simulate --quiet --run --xml-file cib --save-graph graph >/dev/null || [ -s graph ]
 echo '<snapshot>'; sed '/^<?xml/d' cib graph; echo '</snapshot>'"""
-"""Prints the CIB, and the scheduler's plan for it. The pause lets a cleanup reach the CIB."""
+"""Prints the CIB, and the scheduler's plan for it. The pause lets a cleanup reach the CIB.
+
+It is longer while Pacemaker is acting, because each simulation takes the CPU from the services.
+"""
 
 _BOOKKEEPING = ("notify", "cancel", "clear_failcount", "delete", "lrm_delete")
 
