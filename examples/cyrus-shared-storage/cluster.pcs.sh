@@ -80,7 +80,8 @@ cluster resource create --no-default-ops postfix ocf:mailha:postfix \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
 cluster constraint colocation add postfix with cyrus_ip INFINITY id=postfix_with_address
 cluster constraint order cyrus_ip then postfix id=postfix_after_address
-cluster constraint order cyrus_imapd then postfix kind=Optional id=postfix_after_cyrus
+cluster constraint order cyrus_imapd then postfix kind=Optional symmetrical=false \
+    id=postfix_after_cyrus
 
 # Client network: the mail fails over if a node loses it
 cluster resource create --no-default-ops network ocf:pacemaker:ping \

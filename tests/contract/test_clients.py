@@ -11,14 +11,17 @@ from pathlib import Path
 
 import pytest
 
+from mailha.check import clients as check_clients
+from mailha.node.machine import Machine
 from mailha.node.namespaces import network_of
 from mailha.services.clients import LIST_NAME, waking
 from mailha.services.clients.connections import ClientConnection
+from waiting import wait_for
 
 AGENT = Path(__file__).resolve().parents[2] / "agents/clients"
 
 V4, V6 = FLOATING = ("198.51.100.100", "2001:db8:1::100")
-PORT, SSH, PATIENCE = 993, 22, 40
+PORT, PROXY_PORT, SSH, PATIENCE = 993, 10993, 22, 40
 
 NAT = """table inet router {
     chain out { type nat hook postrouting priority 100; iifname home masquerade; }
@@ -33,6 +36,12 @@ FIREWALL = f"""table inet firewall {{
         tcp dport {PORT} tcp flags == syn accept
     }}
 }}"""
+
+OBSTACLES = {
+    "only replies": "nft add rule inet firewall out meta l4proto tcp ct state != established drop",
+    "nothing invalid": "nft add rule inet firewall out meta l4proto tcp ct state invalid drop",
+    "strict tracking": "echo 0 >/proc/sys/net/netfilter/nf_conntrack_tcp_loose",
+}
 
 PUBLISHED_PORT = f"""table inet docker {{
     chain in {{
@@ -123,19 +132,19 @@ class Network:
         node.run("nft", PUBLISHED_PORT)
         return container
 
-    def call(self, node, part, action, code=0):
-        values = {"part": part, "addresses": " ".join(FLOATING), "directory": self.list.parent}
+    def call(self, node, part, action, code=0, **values):
+        values.update(part=part, addresses=" ".join(FLOATING), directory=self.list.parent)
         values["CRM_meta_interval"] = 10000
         variables = [f"OCF_RESKEY_{name}={value}" for name, value in values.items()]
         variables.append(f"OCF_RESOURCE_INSTANCE={part}")
         return node.run("env", *variables, AGENT, action, code=code)
 
-    def sessions(self, server, count=10):
+    def sessions(self, server, count=10, port=PORT):
         """Return both ends of `count` idle connections to each floating address."""
         server.settimeout(PATIENCE)
         result = []
         for address in FLOATING * count:
-            client = self.clients.dial(address)
+            client = self.clients.dial(address, port)
             result.append((client, self._stack.enter_context(server.accept()[0])))
             assert is_alive(*result[-1])
         return result
@@ -159,6 +168,18 @@ def is_alive(client, session):
     return client.recv(1) == b"+"
 
 
+def harden(node, obstacle):
+    node.run("nft", FIREWALL)
+    node.run("nft", "add chain inet firewall out { type filter hook output priority 0; }")
+    node.run("sh", "-ec", obstacle)
+
+
+def unwoken(node):
+    """Return the addresses that `mailha check` would name."""
+    with network_of(node.pid):
+        return list(check_clients.unwoken(Machine(), FLOATING))
+
+
 def outcome(client, timeout=PATIENCE):
     """Return what has become of dial()."""
     if not select.select([], [client], [], timeout)[1]:
@@ -169,15 +190,22 @@ def outcome(client, timeout=PATIENCE):
     return "refused"
 
 
-@pytest.mark.parametrize("kind", ["plain", "firewall", "container"])
+@pytest.mark.parametrize("kind", ["plain", "firewall", "remedy", "container", "proxy"])
 def test_waiting_clients_behind_nat_notice_a_failover(net, kind):
+    port = PROXY_PORT if kind == "proxy" else PORT
     if kind == "container":
         server, _ = (net.container_on(node).listen(1993) for node in (net.alice, net.bob))
     else:
-        server, _ = net.alice.listen(), net.bob.listen()
+        server, _ = net.alice.listen(port), net.bob.listen(port)
     if kind == "firewall":
         net.bob.run("nft", FIREWALL)
-    clients = [client for client, _ in net.sessions(server)]
+    elif kind == "remedy":
+        for obstacle in OBSTACLES.values():
+            harden(net.bob, obstacle)
+        net.bob.run("nft", f"insert rule inet firewall in tcp dport {PORT} accept")
+        net.bob.run("nft", f"insert rule inet firewall out tcp sport {PORT} accept")
+    assert unwoken(net.bob) == []
+    clients = [client for client, _ in net.sessions(server, port=port)]
     net.record()
     net.router.ip("link set alice down", "neighbour flush dev lan")
     net.call(net.bob, "hold", "start")
@@ -187,6 +215,12 @@ def test_waiting_clients_behind_nat_notice_a_failover(net, kind):
     for client in clients:
         with pytest.raises(ConnectionResetError):
             client.recv(1)
+
+
+@pytest.mark.parametrize("obstacle", OBSTACLES)
+def test_check_finds_a_firewall_that_stops_the_waking(net, obstacle):
+    harden(net.bob, OBSTACLES[obstacle])
+    assert unwoken(net.bob) == [V4, V6]
 
 
 def test_packets_end_no_living_session(net):
@@ -236,12 +270,13 @@ def test_stop_holds_only_new_clients_and_releases_a_server_that_stays(net):
     net.alice.run("sh", "-ec", script)
     net.call(net.alice, "hold", "start")
     net.call(net.alice, "hold", "stop")
-    held = [net.clients.dial(address) for address in FLOATING]
+    net.alice.listen(PROXY_PORT)
+    held = [net.clients.dial(V4), net.clients.dial(V6), net.clients.dial(V4, PROXY_PORT)]
     spared = net.clients.dial(V4, SSH), net.bob.dial(V4), net.alice.dial(V6)
     assert set(map(outcome, spared)) == {"connected"}
     assert all(is_alive(end, client) for client, end in sessions)
     assert {outcome(client, 0) for client in held} == {"waiting"}
-    assert re.search(rf"{PORT} timeout [1-5]\ds", net.alice.run("nft", "list ruleset"))
+    assert re.search(r"65535 timeout [1-5]\ds", net.alice.run("nft", "list ruleset"))
     net.alice.run("rm", "/run/stopping")
     assert set(map(outcome, held)) == {"connected"}
 
@@ -260,7 +295,27 @@ def test_client_is_not_refused_while_the_server_starts(net, in_container):
     assert outcome(net.clients.dial(V4, 25)) == "refused"
 
 
-def test_without_nft_nothing_is_held_and_nothing_is_reported(net):
+@pytest.mark.parametrize("values, result", [({}, "connected"), ({"ports": "25 993"}, "refused")])
+def test_port_of_a_proxy_is_held_unless_the_ports_are_chosen(net, values, result):
+    net.call(net.alice, "hold", "start", **values)
+    client = net.clients.dial(V4, PROXY_PORT)
+    assert outcome(net.clients.dial(V4, SSH)) == "refused"
+    net.alice.listen(PROXY_PORT)
+    assert outcome(client) == result
+
+
+def test_slow_stop_on_the_old_node_does_not_use_up_the_hold_of_the_new_one(net):
+    def seconds_left(node):
+        return int(re.search(r"expires (\d+)s", node.run("nft", "list ruleset"))[1])
+
+    for node in net.bob, net.alice:
+        net.call(node, "hold", "start")
+    wait_for("a later end on bob", lambda: seconds_left(net.bob) > seconds_left(net.alice) + 1)
+    net.bob.ip(f"address add {V4}/32 dev lo")
+    wait_for("the time to run on bob", lambda: seconds_left(net.bob) < 52)
+
+
+def test_without_nft_nothing_is_held_and_no_action_fails(net):
     net.alice.run("sh", "-ec", 'mount --bind /dev/null "$(command -v nft)"')
     for action in ("start", "stop"):
         assert net.call(net.alice, "hold", action) == ""

@@ -173,6 +173,17 @@ def test_hold_and_wake_enclose_a_switchover(machine, mirror):
     require_clients_in_order(machine, cib, "dovecot", "dovecot_imapd")
 
 
+def test_clients_do_not_wait_for_stops_that_can_come_earlier(machine):
+    cib = running(machine, loaded(machine, "dovecot", ""))
+    move = '<rsc_location id="move" rsc="dovecot" node="bob" score="-INFINITY"/></constraints>'
+    plan = clusterplan.plan(machine, cib.replace("</constraints>", move))
+    for first in "dovecot_site_jobs", "dovecot_config":
+        names = first, "dovecot_clients_hold", "postfix", "dovecot_site_services"
+        assert plan.in_order(*(f"{name}_stop_0 bob" for name in names))
+    assert not plan.in_order("postfix_stop_0 bob", "dovecot_imapd_stop_0 bob")
+    assert plan.in_order("dovecot_imapd_start_0 alice", "postfix_start_0 alice")
+
+
 def test_failed_services_monitor_does_not_restart_the_mail_server(machine):
     assert not stops_server(machine, running(machine, loaded(machine, "dovecot", "")),
                             "dovecot_imapd",

@@ -233,6 +233,15 @@ def test_update_installs_this_release_on_the_active_node(lab, traffic):
     require_finished(lab)
 
 
+def test_setup_shortens_the_switchover_and_restarts_nothing(lab, traffic, relay):
+    before = sh(lab, "alice", MAIL)
+    assert "[clients]" in check(lab, "alice").stdout
+    set_up_with_alerts(lab, relay)
+    assert "[clients]" not in check(lab, "alice").stdout
+    sh(lab, "alice", "cibadmin -Q -o constraints | grep postfix_after_dovecot_imapd | grep false")
+    assert sh(lab, "alice", MAIL) == before
+
+
 def test_way_back_to_the_previous_release_leaves_no_barrier(lab, traffic, relay):
     switch_over(lab, traffic, "alice")
     assert succeeds(lab, "bob", "findmnt -S mailha-barrier")

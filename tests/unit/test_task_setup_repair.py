@@ -95,7 +95,15 @@ def remove_client_resources(pair, upgraded=("alice", "bob")):
         pair.machines[name].write("/usr/lib/ocf/resource.d/mailha/clients", "", 0o755)
 
 
+def remove_order_of_hold(pair):
+    for element in pair.cluster.cib.xpath("configuration/*/*[contains(@id, '_hold_after_')]"):
+        element.getparent().remove(element)
+    for machine in pair.alice, pair.bob:
+        machine.write("/usr/lib/ocf/resource.d/mailha/clients", "", 0o755)
+
+
 CHANGES = [
+    ("clients", remove_order_of_hold),
     ("clients", remove_client_resources),
     ("site-readable", close_parent),
     ("site-setting", lambda pair: pair.alice.write(MAIN_CF, "biff = no\n")),

@@ -16,7 +16,7 @@ needs           interfaces, accounts and programs that the standby lacks
 requirements, standby               what setup has established, and a node has lost
 next_start      whether the running services could start again
 reach           ports that the standby can no longer reach
-clients         a pair that does not hold and wake its clients yet
+clients         a pair that does not hold or wake its clients
 config_sync     the present problems of config-sync
 certificates, logins, block_lists, mailboxes, settings      the mail server and the MTA
 flow, watch_settings                the last mail flow probe; the settings of mailha-watch.timer

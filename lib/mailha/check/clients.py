@@ -1,16 +1,78 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The rule that a pair made by setup holds and wakes its clients."""
+"""The rules that a pair holds and wakes its clients. All findings are notes, because mail flows.
+
+They are silent about a part that the administrator has stopped, and about a firewall whose rules
+cannot be tried.
+"""
 
 from __future__ import annotations
 
-from typing import Iterator
+import contextlib
+import functools
+from dataclasses import dataclass, field
+from typing import Iterator, Mapping
 
 from mailha.check.companions import BY_SETUP
 from mailha.check.site import has_site
 from mailha.cluster.cib import Cib, all_resources
+from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, Finding
-from mailha.services.clients import CLIENTS_AGENT
+from mailha.node import firewall
+from mailha.node.commands import ChildMissing
+from mailha.node.machine import Machine
+from mailha.services import contents
+from mailha.services.clients import CLIENTS_AGENT, HOLD, WAKE, waking
+from mailha.services.clients.connections import ClientConnection
+from mailha.services.contents import JOBS, SERVICES_AGENT
+from mailha.site.patch import order_name
+from mailha.site.render import clients_resource
+
+_TESTED_PORTS = (993, 143, 443, 25)
+
+
+@dataclass
+class ClientFacts:
+    """What hinders the agent on one node. unwoken: the addresses whose clients it cannot wake."""
+
+    lacks_nft: bool = False
+    unwoken: list[str] = field(default_factory=list)
+
+
+def collect(machine: Machine, cib: Cib) -> ClientFacts:
+    """Return the facts of this node."""
+    facts = ClientFacts()
+    for resource in all_resources(cib):
+        if resource.agent != CLIENTS_AGENT or resource.is_stopped:
+            continue
+        with contextlib.suppress(errors.MailhaError, OSError, ValueError):
+            if resource.value("part") == WAKE:
+                addresses = resource.value("addresses").replace(",", " ").split()
+                facts.unwoken += unwoken(machine, addresses or contents.read(machine).floating)
+            else:
+                facts.lacks_nft = _lacks_nft(machine)
+    return facts
+
+
+def unwoken(machine: Machine, addresses: list[str]) -> Iterator[str]:
+    """Try the waking behind a copy of the firewall, and yield the addresses at which it fails."""
+    rules = firewall.read(machine)
+    for address in addresses:
+        wake = functools.partial(_wake, address)
+        if firewall.blocks_resets(machine, rules, address, _TESTED_PORTS, wake):
+            yield address
+
+
+def _wake(address: str, port: int, client: str, client_port: int) -> bool:
+    return waking.send(ClientConnection(address, port, client, client_port))
+
+
+def _lacks_nft(machine: Machine) -> bool:
+    try:
+        machine.children.run(["nft", "list", "tables"], timeout=firewall.TIMEOUT)
+    except ChildMissing:
+        return True
+    return False
 
 
 def has_resources(cib: Cib) -> bool:
@@ -18,8 +80,20 @@ def has_resources(cib: Cib) -> bool:
     return any(resource.agent == CLIENTS_AGENT for resource in all_resources(cib))
 
 
-def find_problems(cib: Cib) -> Iterator[Finding]:
-    """Yield a note for a pair from an earlier release."""
+def holds_too_early(cib: Cib) -> bool:
+    """Return True if setup's hold has the constraints of release 1.3, and waits for no stop."""
+    for resource in all_resources(cib):
+        if resource.agent == SERVICES_AGENT and resource.value("part") == JOBS:
+            jobs = resource.identifier
+            group = jobs.rpartition("_site_")[0]
+            hold, wake = (clients_resource(group, name) for name in (HOLD, WAKE))
+            has_both = cib.by_id(hold) is not None and cib.by_id(wake) is not None
+            return has_both and cib.by_id(order_name(jobs, hold)) is None
+    return False
+
+
+def find_problems(cib: Cib, facts: Mapping[str, ClientFacts]) -> Iterator[Finding]:
+    """Yield the notes. facts: the result of collect(), by node."""
     if has_site(cib) and not has_resources(cib):
         yield Finding(
             catalog.CLIENTS,
@@ -28,3 +102,31 @@ def find_problems(cib: Cib) -> Iterator[Finding]:
             "They may show no new mail for half an hour, and they get an error in a switchover.",
             BY_SETUP,
         )
+    if holds_too_early(cib):
+        yield Finding(
+            catalog.CLIENTS,
+            NOTE,
+            "a switchover holds the clients longer than it must",
+            "They also wait while the jobs, config-sync and the MTA stop.",
+            BY_SETUP,
+        )
+    if lacking := [node for node in facts if facts[node].lacks_nft]:
+        yield Finding(
+            catalog.CLIENTS_NOT_HELD,
+            NOTE,
+            f"the nft command is missing on {errors.join_names(lacking)}",
+            "Mail programs get an error in a switchover, and do not wait for the other node.",
+            "install the package nftables there; its service can stay disabled",
+        )
+    for node, own in facts.items():
+        if own.unwoken:
+            yield Finding(
+                catalog.CLIENTS_NOT_WOKEN,
+                NOTE,
+                f"the firewall of {node} stops the packets that wake the clients of "
+                f"{errors.join_names(own.unwoken)}",
+                "After a failover, mail programs may show no new mail for half an hour.",
+                "accept all TCP packets from and to the mail ports, before any rule that tests "
+                "the state of a connection",
+                node,
+            )

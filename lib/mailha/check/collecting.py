@@ -10,7 +10,7 @@ from fnmatch import fnmatch
 from itertools import chain
 from typing import Callable, Iterable
 
-from mailha.check import (certificates, companions, config_sync, disk_access, firewalld,
+from mailha.check import (certificates, clients, companions, config_sync, disk_access, firewalld,
                           hidden_mail, local_mail, logins, mailboxes, next_start, ports, sbd,
                           selinux, settings, site, system, watch_settings)
 from mailha.check.needs import facts as needs
@@ -87,6 +87,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                   lambda: _add_last_run(machine, cluster, facts),
                   lambda: _add_needs(machine, cluster, facts),
                   lambda: _add_next_start(machine, cluster, facts),
+                  lambda: _add_clients(machine, cluster, facts),
                   lambda: add_reach(machine, cluster, facts),
                   lambda: _add_old_addresses(machine, cluster, facts),
                   lambda: _add_boot_addresses(machine, cluster, facts),
@@ -262,6 +263,10 @@ def _add_site(machine: Machine, cib: Cib, facts: Facts) -> None:
         listed = contents.read(machine)
         facts.ports = ports.collect(
             machine, listed, is_active=records.is_active(machine, listed.resource(SERVICES)))
+
+
+def _add_clients(machine: Machine, cib: Cib, facts: Facts) -> None:
+    facts.clients = clients.collect(machine, cib)
 
 
 def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:

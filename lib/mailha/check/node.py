@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass, field
 
+from mailha.check.clients import ClientFacts
 from mailha.check.companions import CompanionFacts
 from mailha.check.disk_access import DiskAccess
 from mailha.check.local_mail import WaitingMail
@@ -141,6 +142,7 @@ class Facts:
     sbd: the facts about sbd; None if the release does not report them.
     needs: see mailha.check.needs; None if the release does not report them.
     next_start: see mailha.check.next_start.
+    clients: see mailha.check.clients.
     temporary_rules: see mailha.check.firewalld.
     selinux: see mailha.check.selinux.
     reach, banned: see mailha.site.reach; the nodes' addresses that fail2ban has banned here.
@@ -173,6 +175,7 @@ class Facts:
     logins: Logins = field(default_factory=Logins)
     site: SiteFacts = field(default_factory=SiteFacts)
     ports: PortFacts = field(default_factory=PortFacts)
+    clients: ClientFacts = field(default_factory=ClientFacts)
     temporary_rules: list[str] = field(default_factory=list)
     selinux: SelinuxFacts = field(default_factory=SelinuxFacts)
     old_addresses: dict[str, str] = field(default_factory=dict)

@@ -258,7 +258,8 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                                                for node, facts in situation.facts.items()}),
                        *power.find_problems(situation.power, situation.here, situation.status),
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
-                       *clients.find_problems(situation.cib),
+                       *clients.find_problems(situation.cib, {
+                           node: facts.clients for node, facts in situation.facts.items()}),
                        *shared_disks.find_problems(situation),
                        *hidden_mail.find_problems({node: facts.hidden_mail
                                                    for node, facts in situation.facts.items()},

@@ -179,6 +179,8 @@ SITE_DOCKER = Kind("site-docker", OWN, effects.PARTIAL_SITE)
 SITE_SETTING = Kind("site-setting", OWN, effects.NO_EFFECT)
 SITE_SETTING_OF_NODE = Kind("site-setting", OWN, effects.PARTIAL_SITE)
 CLIENTS = Kind("clients", OWN, effects.NO_EFFECT)
+CLIENTS_NOT_HELD = Kind("clients-not-held", OWN, effects.NO_EFFECT)
+CLIENTS_NOT_WOKEN = Kind("clients-not-woken", OWN, effects.NO_EFFECT)
 LOCAL_RELAY = Kind("local-relay", OWN, effects.NO_EFFECT)
 SITE_UNGUARDED = Kind("site-unguarded", OWN, effects.PARTIAL_SITE)
 

@@ -27,13 +27,15 @@
 
 With part=hold, a new connection waits while the mail services move, and is not refused. The
 resource stops before the mail server and the MTA, and starts before the floating address. A hold
-ends after 55 seconds at the latest. Without the nft command, this part does nothing.
+ends after 55 seconds at the latest; on the new node, they count from the arrival of the
+address. Without the nft command, this part does nothing.
 
 With part=wake, monitor lists the clients' connections on the mail disk. The resource starts after
 the mail server, and then tells each listed client that its connection is lost. Without that, a
 client in IMAP's IDLE notices a failover only when its own timer ends.
 
-A failure to hold, list or wake is only logged.</longdesc>
+A failure to hold, list or wake never fails an action. 'mailha check' reports a missing nft command,
+and a firewall on the node that stops the waking.</longdesc>
 <shortdesc lang="en">Brings mail programs through a failover or a switchover</shortdesc>
 <parameters>
 <parameter name="part" required="0">
@@ -55,7 +57,8 @@ A failure to hold, list or wake is only logged.</longdesc>
 <content type="string" default="" />
 </parameter>
 <parameter name="ports" required="0" reloadable="1">
-<longdesc lang="en">The default has the ports for mail, Sieve, the web and Kopano.</longdesc>
+<longdesc lang="en">With the default, the agent also covers each other port that the site opens, except SSH's port
+22. With any other list, it covers only the listed ports.</longdesc>
 <shortdesc lang="en">the TCP ports that clients use</shortdesc>
 <content type="string" default="25 80 110 143 236 237 443 465 587 993 995 4190" />
 </parameter>

@@ -13,13 +13,14 @@ import contextlib
 import ctypes
 import ipaddress
 import os
+import pathlib
 import re
 import select
 import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import Iterator, NamedTuple, Sequence
+from typing import Callable, Iterator, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node import routes
@@ -41,6 +42,14 @@ MAX_SOCKETS = 500
 MAX_TEXT_SIZE = 128 << 10
 
 _CLONE_NEWNET, _IP_FREEBIND = 0x40000000, 15
+_TCP_REPAIR, _TCP_REPAIR_QUEUE, _TCP_QUEUE_SEQ = 19, 20, 21
+_REPAIR_OFF_QUIETLY, _RECEIVE_QUEUE, _SEND_QUEUE = -1, 1, 2
+_SEQUENCE_NUMBER = 1 << 30
+
+_ANSWER_PAUSE = "/proc/sys/net/ipv4/tcp_invalid_ratelimit"
+_PICKS_UP = "/proc/sys/net/netfilter/nf_conntrack_tcp_loose"
+"""Whether connection tracking accepts a connection without its SYN. Each namespace has its own."""
+
 _ROUTER = {4: "169.254.0.1", 6: "fe80::1"}
 _LINK = "address 02:00:00:00:00:01 arp off up"
 """Both ends have one MAC address, so they need no neighbor discovery, which rules could block."""
@@ -127,7 +136,7 @@ def closed_ports(machine: Machine, rules: Sequence[Rules], address: str, ports: 
         return {}
     stranger = routes.STRANGER[ipaddress.ip_address(address).version]
     try:
-        with _replica(machine, rules, address, ports) as clients:
+        with _replica(machine, rules, address, ports) as (_, clients):
             def admitted(attempts: list[tuple[str, int]]) -> list[tuple[str, int]]:
                 passed = []
                 for first in range(0, len(attempts), MAX_SOCKETS):
@@ -150,6 +159,45 @@ def closed_ports(machine: Machine, rules: Sequence[Rules], address: str, ports: 
         raise errors.Failed("the rules limit the rate of connections")
     return {port: [network for network in networks if attempts[network, port] in passed]
             for port in closed}
+
+
+def blocks_resets(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequence[int],
+                  provoke: Callable[[int, str, int], bool]) -> bool:
+    """Return True if the rules keep a client from learning that its connection is lost.
+
+    ports: the first one that strangers can reach is tested. Without one, the result is False.
+    provoke: sends the packets that lead to a reset, given the port, the client and its port. It
+        returns False if one of them is refused.
+    Raises errors.Failed or OSError if the result is unknown.
+    """
+    if not rules:
+        return False
+    stranger = routes.STRANGER[ipaddress.ip_address(address).version]
+    with _replica(machine, rules, address, ports) as (server, clients):
+        public = clients.submit(_connect, address, [(stranger, port) for port in ports]).result()
+        if not public:
+            return False
+        _, port = public[0]
+        # This client answers each packet. A real one answers when the packets are repeated.
+        clients.submit(pathlib.Path(machine.root + _ANSWER_PAUSE).write_text, "0").result()
+        with clients.submit(_lost_connection, stranger, address, port).result() as lost:
+            if not server.submit(provoke, port, stranger, lost.getsockname()[1]).result():
+                return True
+            return not select.select([lost], [], [], 5 * HANDSHAKE_TIME)[0]
+
+
+def _lost_connection(source: str, address: str, port: int) -> socket.socket:
+    """Return an established socket that has sent no packet, so that the server does not know it."""
+    client = socket.socket(_family(address))
+    client.setsockopt(socket.SOL_IP, _IP_FREEBIND, 1)
+    client.bind((source, 0))
+    client.setsockopt(socket.SOL_TCP, _TCP_REPAIR, 1)
+    for queue in _RECEIVE_QUEUE, _SEND_QUEUE:
+        client.setsockopt(socket.SOL_TCP, _TCP_REPAIR_QUEUE, queue)
+        client.setsockopt(socket.SOL_TCP, _TCP_QUEUE_SEQ, _SEQUENCE_NUMBER)
+    client.connect((address, port))
+    client.setsockopt(socket.SOL_TCP, _TCP_REPAIR, _REPAIR_OFF_QUIETLY)
+    return client
 
 
 def named_networks(rules: Sequence[Rules], version: int) -> list[str]:
@@ -184,8 +232,8 @@ def _member(network: str) -> str:
 
 @contextlib.contextmanager
 def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequence[int]
-             ) -> Iterator[ThreadPoolExecutor]:
-    """Listen behind a copy of the rules, and yield the thread of the clients.
+             ) -> Iterator[tuple[ThreadPoolExecutor, ThreadPoolExecutor]]:
+    """Listen behind a copy of the rules, and yield the threads of the server and of the clients.
 
     Each namespace belongs to one thread and its children, and ends with that thread.
     """
@@ -200,7 +248,10 @@ def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequ
                              stdin="\n".join(["link set lo up", *commands, ""]).encode())
 
     def serve(client_thread: int) -> None:
+        picks_up = machine.files.text(_PICKS_UP)
         _leave_network()
+        if picks_up.strip() == "0":
+            pathlib.Path(machine.root + _PICKS_UP).write_text(picks_up)
         ip(f"link add name {interface} type veth peer name client netns {client_thread}",
            *(f"link add name {name} type veth peer name unused{number}"
              for number, name in enumerate(others)),
@@ -220,7 +271,7 @@ def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequ
                        "route add local default dev lo table main").result()
         # Reading the state of a link makes the kernel finish bringing it up.
         server.submit(ip, f"link show dev {interface}").result()
-        yield clients
+        yield server, clients
 
 
 def _leave_network() -> int:

@@ -160,17 +160,27 @@ class Patch:
         self.add(
             "constraints",
             "rsc_order",
-            f"{then}_after_{first}",
+            order_name(first, then),
             kind=kind,
             first=first,
             then=then,
             **actions,
         )
 
+    def order_stops(self, first: str, then: str) -> None:
+        """Stop a resource after another one, if both stop. This does not affect their starts."""
+        stops = {"first_action": "stop", "then_action": "stop", "symmetrical": "false"}
+        self.order(first, then, "Optional", **stops)
+
     def follow(self, resource: str, target: str) -> None:
         """Run a resource on the node of the target, and only while the target is running."""
         self.colocate(resource, target)
         self.order(target, resource)
+
+
+def order_name(first: str, then: str) -> str:
+    """Return the id of the constraint that Patch.order() adds."""
+    return f"{then}_after_{first}"
 
 
 def validate(document: str) -> None:

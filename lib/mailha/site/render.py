@@ -185,7 +185,20 @@ def add_mta(patch: Patch, site: Site) -> None:
         # A hand-made pair may have an address for its database, which the MTA does not need.
         if address is site.address or address.is_required and address.ip in site.contents.floating:
             patch.follow(site.mta.name, address.name)
-    patch.order(site.server[-1].name, site.mta.name, "Optional")
+    order_mta(patch, site)
+
+
+def order_mta(patch: Patch, site: Site) -> None:
+    """Start the MTA after the mail server. A known server stops at the same time as the MTA.
+
+    Such a server only defers mail while it stops. A missing filter could make the MTA reject mail.
+    """
+    assert site.mta is not None
+    if site.contents.server:
+        patch.order(site.server[-1].name, site.mta.name, "Optional", symmetrical="false")
+        patch.order_stops(site.mta.name, site.contents.resource(SERVICES))
+    else:
+        patch.order(site.server[-1].name, site.mta.name, "Optional")
 
 
 def tie_address(patch: Patch, site: Site, name: str) -> None:
@@ -216,7 +229,7 @@ def add_database(patch: Patch, site: Site) -> None:
 
 def add_clients(patch: Patch, site: Site) -> None:
     """Add the resources that hold and wake clients. No service depends on them."""
-    hold, wake = (f"{site.contents.group}_clients_{name}" for name in (HOLD, WAKE))
+    hold, wake = (clients_resource(site.contents.group, name) for name in (HOLD, WAKE))
     for name, interval, parameters in (
         (hold, "300s", {"part": HOLD}),
         (wake, "10s", {"part": WAKE, "directory": site.volumes[0].place}),
@@ -224,16 +237,29 @@ def add_clients(patch: Patch, site: Site) -> None:
         actions = ["start timeout=40s", "stop timeout=40s on-fail=ignore"]
         actions.append(f"monitor interval={interval} timeout=40s")
         patch.companion(Primitive(name, CLIENTS_AGENT, actions, parameters))
-    # The hold is the first to start, and also the first to stop.
+    # The hold is the first to start, and stops before the services.
     patch.colocate(hold, site.address.name)
     patch.order(hold, site.address.name, "Optional", symmetrical="false")
-    stops = {"first_action": "stop", "then_action": "stop", "symmetrical": "false"}
     for resource in filter(None, [site.server[-1], site.mta]):
-        patch.order(hold, resource.name, "Optional", **stops)
+        patch.order_stops(hold, resource.name)
+    put_clients_first(patch, site)
     patch.follow(wake, site.server[-1].name)
     if site.mta:
         # The logins would take the CPU from the MTA's start.
         patch.order(site.mta.name, wake, "Optional", symmetrical="false")
+
+
+def put_clients_first(patch: Patch, site: Site) -> None:
+    """Stop the jobs and config-sync before the hold, and start them after the waking."""
+    hold, wake = (clients_resource(site.contents.group, name) for name in (HOLD, WAKE))
+    for name in filter(None, [site.contents.resource(JOBS), site.sync]):
+        patch.order_stops(name, hold)
+        patch.order(wake, name, "Optional", symmetrical="false")
+
+
+def clients_resource(group: str, part_name: str) -> str:
+    """Return the name that setup gives to one part of ocf:mailha:clients."""
+    return f"{group}_clients_{part_name}"
 
 
 def first_start(patch: Patch, site: Site, until: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import Any, Iterator, Mapping
+from typing import Any, Callable, Iterator, Mapping
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.state_file import StateFile
@@ -18,6 +18,11 @@ from mailha.services.clients import HOLD, LIST_NAME, WAKE, connections, hold, wa
 
 DIRECTORY = "/run/mailha/clients"
 
+USUAL_PORTS = (25, 80, 110, 143, 236, 237, 443, 465, 587, 993, 995, 4190)
+
+SSH_PORT = 22
+"""The administrator's own connections are neither held nor listed."""
+
 DISK_TIMEOUT = 5.0
 """Seconds to wait for the mail disk. A failover cannot begin until the monitor has ended."""
 
@@ -28,26 +33,37 @@ def start(call: Call, machine: Machine) -> None:
     if state.is_set():
         return
     state.write(os.urandom(8).hex().encode())
-    if call.parameters["part"] == HOLD:
-        with _only_warning(call, "new connections are not held"):
-            hold.during_start(machine, _addresses(call, machine), call.parameters["ports"])
-        return
-    with _only_warning(call, "waiting clients are not woken"):
-        _begin_waking(call, machine, state)
-    with _only_warning(call, "a hold lasts until its timeout"):
-        hold.release(machine)
-
-
-def _begin_waking(call: Call, machine: Machine, state: StateFile) -> None:
-    addresses, rate, this_start = _addresses(call, machine), call.parameters["rate"], state.read()
-    lost = []
-    for connection in connections.read(machine, _list_path(call), DISK_TIMEOUT):
-        if connection.address in addresses and connection.port in call.parameters["ports"]:
-            lost.append(connection)
+    this_start = state.read()
 
     def is_wanted() -> bool:
         return state.is_set() and state.read() == this_start
 
+    if call.parameters["part"] == HOLD:
+        with _only_warning(call, "new connections are not held"):
+            _hold_during_start(call, machine, is_wanted)
+        return
+    with _only_warning(call, "waiting clients are not woken"):
+        _begin_waking(call, machine, is_wanted)
+    with _only_warning(call, "a hold lasts until its timeout"):
+        hold.release(machine)
+
+
+def _hold_during_start(call: Call, machine: Machine, is_wanted: Callable[[], bool]) -> None:
+    addresses, ports = _addresses(call, machine), _held_ports(call)
+    if hold.during_start(machine, addresses, ports):
+        machine.children.detach(
+            lambda: hold.renew_until_arrival(machine, addresses, ports, is_wanted),
+            timeout=hold.ADDRESS_TIMEOUT,
+        )
+
+
+def _begin_waking(call: Call, machine: Machine, is_wanted: Callable[[], bool]) -> None:
+    addresses, ports = _addresses(call, machine), _served_ports(call, machine)
+    rate = call.parameters["rate"]
+    lost = []
+    for connection in connections.read(machine, _list_path(call), DISK_TIMEOUT):
+        if connection.address in addresses and connection.port in ports:
+            lost.append(connection)
     if lost:
         call.log.info(f"connections to wake: {len(lost)}")
         limit = waking.time_limit(len(lost), rate)
@@ -65,7 +81,7 @@ def stop(call: Call, machine: Machine) -> None:
 
 
 def _hold_during_stop(call: Call, machine: Machine) -> None:
-    if hold.during_stop(machine, _addresses(call, machine), call.parameters["ports"]):
+    if hold.during_stop(machine, _addresses(call, machine), _held_ports(call)):
         machine.children.detach(
             lambda: hold.release_after_stops(machine, call.node), timeout=2 * hold.LIMIT
         )
@@ -78,7 +94,8 @@ def monitor(call: Call, machine: Machine) -> None:
     values = call.parameters
     if values["part"] == WAKE and values["directory"] and call.is_recurring:
         with _only_warning(call, "the list of clients is not updated"):
-            present = connections.established(machine, _addresses(call, machine), values["ports"])
+            addresses, ports = _addresses(call, machine), _served_ports(call, machine)
+            present = connections.established(machine, addresses, ports)
             connections.write(machine, _list_path(call), present, DISK_TIMEOUT)
 
 
@@ -100,6 +117,25 @@ def _addresses(call: Call, machine: Machine) -> list[str]:
     return [canonical(address) for address in contents.read(machine).floating]
 
 
+def _has_chosen_ports(call: Call) -> bool:
+    return set(call.parameters["ports"]) != set(USUAL_PORTS)
+
+
+def _held_ports(call: Call) -> list[str]:
+    """Return the ports to hold. A node cannot see the site's listeners before they have started."""
+    if _has_chosen_ports(call):
+        return [str(port) for port in sorted(set(call.parameters["ports"]))]
+    return [f"1-{SSH_PORT - 1}", f"{SSH_PORT + 1}-65535"]
+
+
+def _served_ports(call: Call, machine: Machine) -> set[int]:
+    """Return the ports whose clients are woken. A container's port may have no listener here."""
+    ports = set(call.parameters["ports"])
+    if not _has_chosen_ports(call):
+        ports |= {listener.port for listener in machine.sockets.listeners()} - {SSH_PORT}
+    return ports
+
+
 def _list_path(call: Call) -> str:
     return f"{call.parameters['directory']}/{LIST_NAME}"
 
@@ -119,13 +155,15 @@ A mail server needs two of these resources, both outside its group and with crit
 
 With part=hold, a new connection waits while the mail services move, and is not refused. The
 resource stops before the mail server and the MTA, and starts before the floating address. A hold
-ends after {hold.LIMIT} seconds at the latest. Without the nft command, this part does nothing.
+ends after {hold.LIMIT} seconds at the latest; on the new node, they count from the arrival of the
+address. Without the nft command, this part does nothing.
 
 With part=wake, monitor lists the clients' connections on the mail disk. The resource starts after
 the mail server, and then tells each listed client that its connection is lost. Without that, a
 client in IMAP's IDLE notices a failover only when its own timer ends.
 
-A failure to hold, list or wake is only logged.""",
+A failure to hold, list or wake never fails an action. 'mailha check' reports a missing nft command,
+and a firewall on the node that stops the waking.""",
     parameters=(
         Parameter(
             "part",
@@ -151,10 +189,12 @@ A failure to hold, list or wake is only logged.""",
         Parameter(
             "ports",
             ListOf(Port()),
-            default="25 80 110 143 236 237 443 465 587 993 995 4190",
+            default=" ".join(map(str, USUAL_PORTS)),
             reloadable=True,
             short="the TCP ports that clients use",
-            long="The default has the ports for mail, Sieve, the web and Kopano.",
+            long=f"""\
+With the default, the agent also covers each other port that the site opens, except SSH's port
+{SSH_PORT}. With any other list, it covers only the listed ports.""",
         ),
         Parameter(
             "rate",

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from typing import Sequence
+from typing import Callable, Sequence
 
 from mailha.cluster.stonith import COROSYNC
 from mailha.node.commands import ChildFailed, ChildMissing
@@ -17,7 +17,10 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
 LIMIT = 55
-"""The longest hold, in seconds. A promise: it ends within a minute."""
+"""The longest hold on the node with the address, in seconds. A promise: it ends within a minute."""
+
+ADDRESS_TIMEOUT = 1800
+"""Seconds to wait for the address. The old node may need minutes to stop its services."""
 
 STOP_TABLE, START_TABLE = "inet mailha_hold_stop", "inet mailha_hold_start"
 
@@ -27,9 +30,10 @@ QUIET_SECONDS = 4
 """The services count as stopped, or as staying, if Pacemaker has stopped nothing for this long."""
 
 
-def during_stop(machine: Machine, addresses: Sequence[str], ports: Sequence[int]) -> bool:
+def during_stop(machine: Machine, addresses: Sequence[str], ports: Sequence[str]) -> bool:
     """Drop new connections, which the stopping server would accept and then reset.
 
+    ports: numbers, or ranges such as "1-21".
     Returns False if nft is not installed. Raises errors.Failed.
     """
     # Before NAT, a container's port still has its public address and number.
@@ -40,13 +44,28 @@ def during_stop(machine: Machine, addresses: Sequence[str], ports: Sequence[int]
     return _load(machine, STOP_TABLE, ports, rules)
 
 
-def during_start(machine: Machine, addresses: Sequence[str], ports: Sequence[int]) -> None:
-    """Drop only refusals, so that each port serves as soon as it listens. Raises errors.Failed."""
+def during_start(machine: Machine, addresses: Sequence[str], ports: Sequence[str]) -> bool:
+    """Like during_stop(), but drop only refusals, so that a port serves as soon as it listens."""
     rules = ["type filter hook postrouting priority 300", "oif lo accept"]
     rules += [f"{_family(node)} daddr {node} accept" for node in _nodes(machine)]
     refusal = "tcp sport @ports tcp flags & (rst | ack) == rst | ack tcp sequence 0"
     rules += [f"{_family(address)} saddr {address} {refusal} drop" for address in addresses]
-    _load(machine, START_TABLE, ports, rules)
+    return _load(machine, START_TABLE, ports, rules)
+
+
+def renew_until_arrival(
+    machine: Machine, addresses: Sequence[str], ports: Sequence[str], is_wanted: Callable[[], bool]
+) -> None:
+    """Let the time of during_start() count from the arrival of an address on this node.
+
+    Raises errors.Failed if the hold has been released.
+    """
+    name = f"{START_TABLE} ports"
+    while True:
+        machine.clock.sleep(1)
+        if not is_wanted() or machine.sockets.local_addresses().intersection(addresses):
+            return
+        _nft(machine, [f"flush set {name}", f"add element {name} {_elements(ports)}"])
 
 
 def release(machine: Machine) -> None:
@@ -85,10 +104,14 @@ def _family(address: str) -> str:
     return "ip6" if ":" in address else "ip"
 
 
-def _load(machine: Machine, table: str, ports: Sequence[int], rules: Sequence[str]) -> bool:
-    elements = ", ".join(f"{port} timeout {LIMIT}s" for port in ports)
+def _elements(ports: Sequence[str]) -> str:
+    return "{ " + ", ".join(f"{port} timeout {LIMIT}s" for port in ports) + " }"
+
+
+def _load(machine: Machine, table: str, ports: Sequence[str], rules: Sequence[str]) -> bool:
     lines = [*_deletion(STOP_TABLE, START_TABLE), f"table {table} {{"]
-    lines.append(f"set ports {{ type inet_service; flags timeout; elements = {{ {elements} }}; }}")
+    lines += ["set ports {", "type inet_service; flags interval, timeout;"]
+    lines += [f"elements = {_elements(ports)};", "}"]
     lines += ["chain hold {", *(f"{rule};" for rule in rules), "}", "}"]
     return _nft(machine, lines)
 

@@ -54,9 +54,10 @@ def wake(
                 machine.clock.sleep(1 / rate)
 
 
-def send(connection: ClientConnection) -> None:
-    """Send the packets for one connection. A client without a route is left out."""
+def send(connection: ClientConnection) -> bool:
+    """Send the packets for one connection. Return False if a route or the firewall refuses one."""
     family = socket.AF_INET6 if ":" in connection.address else socket.AF_INET
+    sent = 0
     for flags in _PACKETS:
         # A shared socket would fill up with the packets for local hosts that are switched off.
         with (
@@ -65,6 +66,8 @@ def send(connection: ClientConnection) -> None:
         ):
             raw.bind((connection.address, 0))
             raw.sendto(_segment(family, connection, flags), (connection.client, 0))
+            sent += 1
+    return sent == len(_PACKETS)
 
 
 def _segment(family: int, connection: ClientConnection, flags: int) -> bytes:

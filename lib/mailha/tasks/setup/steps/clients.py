@@ -3,29 +3,30 @@
 
 from __future__ import annotations
 
-from mailha.check.clients import has_resources
+from mailha.check.clients import has_resources, holds_too_early
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.services.clients import CLIENTS_AGENT
 from mailha.site import model, render
 from mailha.site.model import Pair
-from mailha.site.patch import Patch
+from mailha.site.patch import Patch, order_name
 from mailha.steps import cluster
 from mailha.steps.step import Step
 
 
 class AddClientResources(Step):
-    """Add both resources. They are outside the group, so nothing restarts."""
+    """Add both resources and the order of the stops. None is in the group, so nothing restarts."""
 
-    title = "add the resources that bring mail programs through a failover"
+    title = "configure the resources that bring mail programs through a failover"
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._nodes = pair.nodes
 
     def done(self) -> bool:
-        """Return True if the cluster has such a resource."""
-        return has_resources(Cluster(self.node).configuration())
+        """Return True if the cluster has such a resource, and that order."""
+        running = Cluster(self.node).configuration()
+        return has_resources(running) and not holds_too_early(running)
 
     def apply(self) -> str:
         """Add them. If a node has an earlier release, warn, so that other repairs continue."""
@@ -34,6 +35,15 @@ class AddClientResources(Step):
         except errors.Failed as error:
             return f"warning: {error.reason}; upgrade mailha there, and run 'mailha setup' again"
         patch = Patch(old=cluster.is_old_pacemaker(self.node))
-        render.add_clients(patch, model.read(self.node))  # an earlier step may have added the MTA
+        running = Cluster(self.node).configuration()
+        site = model.read(self.node)  # an earlier step may have added the MTA
+        if has_resources(running):
+            render.put_clients_first(patch, site)
+        else:
+            render.add_clients(patch, site)
+        if site.mta:
+            order = running.by_id(order_name(site.server[-1].name, site.mta.name))
+            if order is not None and order.get("kind") == "Optional":  # as setup has made it
+                render.order_mta(patch, site)
         cluster.ApplyPatch(self.node, self.title, lambda: patch).apply()
         return ""
