@@ -14,9 +14,9 @@ import pytest
 from mailha.check import clients as check_clients
 from mailha.node.machine import Machine
 from mailha.node.namespaces import network_of
+from mailha.pair.waiting import wait_until
 from mailha.services.clients import LIST_NAME, waking
 from mailha.services.clients.connections import ClientConnection
-from waiting import wait_for
 
 AGENT = Path(__file__).resolve().parents[2] / "agents/clients"
 
@@ -310,9 +310,9 @@ def test_slow_stop_on_the_old_node_does_not_use_up_the_hold_of_the_new_one(net):
 
     for node in net.bob, net.alice:
         net.call(node, "hold", "start")
-    wait_for("a later end on bob", lambda: seconds_left(net.bob) > seconds_left(net.alice) + 1)
+    assert wait_until(PATIENCE, lambda: seconds_left(net.bob) > seconds_left(net.alice) + 1)
     net.bob.ip(f"address add {V4}/32 dev lo")
-    wait_for("the time to run on bob", lambda: seconds_left(net.bob) < 52)
+    assert wait_until(PATIENCE, lambda: seconds_left(net.bob) < 52)
 
 
 def test_without_nft_nothing_is_held_and_no_action_fails(net):
