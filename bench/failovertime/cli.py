@@ -21,7 +21,7 @@ from twonode.lab import LabError
 DESCRIPTION = """\
 Measure the seconds without mail after a fault, in a pair made by 'mailha setup' and in the same
 site built by hand. Both pairs run at the same time, and get each fault in turn. Each site takes
-10 to 20 minutes. With DRBD, the pairs run one after the other, which takes about an hour. The exit
+10 to 20 minutes. With DRBD, the pairs run one after the other, which takes much longer. The exit
 code is 0 if all targets are met, 1 if not, and 2 if nothing could be measured."""
 
 

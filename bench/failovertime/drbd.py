@@ -109,14 +109,16 @@ class DrbdByHand(OnDrbd, ByHand):
 
 def measure(site: Site, runs: int) -> Results:
     """Measure one pair after the other. The monitors of an idle pair would slow the other one."""
-    mail.ANSWER_LIMIT = TOKEN  # longer than a slow reply, and shorter than any failover
+    usual_limit = mail.ANSWER_LIMIT
     results: dict[tuple[str, str], list[rounds.Run]] = {}
     for kind in DrbdByHand, DrbdBySetup:
         pair = kind(f"fd{os.getpid()}", site, TOKEN)
         try:
+            mail.ANSWER_LIMIT = TOKEN  # longer than a slow reply, and shorter than any failover
             command.say(f"{site.title}: building the pair ({pair.title})")
             pair.build()
             results.update(rounds.measure([pair], runs))
         finally:
+            mail.ANSWER_LIMIT = usual_limit
             pair.lab.down()
     return results
