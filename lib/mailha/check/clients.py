@@ -22,11 +22,11 @@ from mailha.node import firewall
 from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.services import contents
-from mailha.services.clients import CLIENTS_AGENT, HOLD, WAKE, waking
+from mailha.services.clients import CLIENTS_AGENT, WAKE, waking
 from mailha.services.clients.connections import ClientConnection
 from mailha.services.contents import JOBS, SERVICES_AGENT
 from mailha.site.patch import order_name
-from mailha.site.render import clients_resource
+from mailha.site.render import client_resources
 
 _TESTED_PORTS = (993, 143, 443, 25)
 
@@ -86,7 +86,7 @@ def holds_too_early(cib: Cib) -> bool:
         if resource.agent == SERVICES_AGENT and resource.value("part") == JOBS:
             jobs = resource.identifier
             group = jobs.rpartition("_site_")[0]
-            hold, wake = (clients_resource(group, name) for name in (HOLD, WAKE))
+            hold, wake = client_resources(group)
             has_both = cib.by_id(hold) is not None and cib.by_id(wake) is not None
             return has_both and cib.by_id(order_name(jobs, hold)) is None
     return False

@@ -229,7 +229,7 @@ def add_database(patch: Patch, site: Site) -> None:
 
 def add_clients(patch: Patch, site: Site) -> None:
     """Add the resources that hold and wake clients. No service depends on them."""
-    hold, wake = (clients_resource(site.contents.group, name) for name in (HOLD, WAKE))
+    hold, wake = client_resources(site.contents.group)
     for name, interval, parameters in (
         (hold, "300s", {"part": HOLD}),
         (wake, "10s", {"part": WAKE, "directory": site.volumes[0].place}),
@@ -251,15 +251,15 @@ def add_clients(patch: Patch, site: Site) -> None:
 
 def put_clients_first(patch: Patch, site: Site) -> None:
     """Stop the jobs and config-sync before the hold, and start them after the waking."""
-    hold, wake = (clients_resource(site.contents.group, name) for name in (HOLD, WAKE))
+    hold, wake = client_resources(site.contents.group)
     for name in filter(None, [site.contents.resource(JOBS), site.sync]):
         patch.order_stops(name, hold)
         patch.order(wake, name, "Optional", symmetrical="false")
 
 
-def clients_resource(group: str, part_name: str) -> str:
-    """Return the name that setup gives to one part of ocf:mailha:clients."""
-    return f"{group}_clients_{part_name}"
+def client_resources(group: str) -> tuple[str, str]:
+    """Return the names that setup gives to the hold and to the waking."""
+    return f"{group}_clients_{HOLD}", f"{group}_clients_{WAKE}"
 
 
 def first_start(patch: Patch, site: Site, until: str) -> None:

@@ -32,8 +32,8 @@ def start(call: Call, machine: Machine) -> None:
     state = StateFile(machine, DIRECTORY, call.resource)
     if state.is_set():
         return
-    state.write(os.urandom(8).hex().encode())
-    this_start = state.read()
+    this_start = os.urandom(8).hex().encode()
+    state.write(this_start)
 
     def is_wanted() -> bool:
         return state.is_set() and state.read() == this_start
