@@ -87,7 +87,7 @@ class ExampleSite:
         assert self.roles() == (standby, node)
         self.flows()
 
-    def maintain(self, node, work=""):
+    def maintain(self, node, work="true"):
         """Take a node out of service, run a script there, and put the node back."""
         succeed(self.lab, node, "maintenance", "on", "--yes")
         assert self.cluster.survivor_runs(other(self.lab, node))
