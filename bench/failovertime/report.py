@@ -9,7 +9,7 @@ from typing import Iterable, Mapping, Sequence
 
 from failovertime.clients import FIGURES, SMTP
 from failovertime.pairs import ByHand, BySetup
-from failovertime.rounds import LONGEST, PHASES, Run
+from failovertime.rounds import PHASES, Run
 from failovertime.sites import Site
 from sidebyside.table import render
 
@@ -57,4 +57,4 @@ def _median(values: Iterable[float]) -> str:
     if not listed:
         return ""
     median = statistics.median(listed)
-    return f">{LONGEST:.0f}" if math.isinf(median) else f"{median:.1f}"
+    return "never" if math.isinf(median) else f"{median:.1f}"

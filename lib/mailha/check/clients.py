@@ -126,7 +126,7 @@ def find_problems(cib: Cib, facts: Mapping[str, ClientFacts]) -> Iterator[Findin
                 f"the firewall of {node} stops the packets that wake the clients of "
                 f"{errors.join_names(own.unwoken)}",
                 "After a failover, mail programs may show no new mail for half an hour.",
-                "accept all TCP packets from and to the mail ports, before any rule that tests "
-                "the state of a connection",
+                "accept all TCP packets between the mail ports and the permitted clients, before "
+                "any rule that tests the state of a connection",
                 node,
             )

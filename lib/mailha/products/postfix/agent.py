@@ -150,8 +150,8 @@ start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messa
 local queue are moved to the shared queue. If Postfix has a different uid on this node, start first
 changes the owner of the queue; if a power cut interrupts that, the next start finishes it.
 
-Postfix accepts mail before it checks its files, unless a directory is missing, a message was
-copied, or its unit runs the check, as in Debian 13. 'postfix check' then follows in the background.
+Postfix accepts mail at once, and 'postfix check' follows in the background. The check comes first
+only if a directory is missing, a message was copied, or the unit runs it, as in Debian 13.
 
 After the start, mailha-flush-queue.service waits until the filters and the mail server listen, and
 then flushes the queue, unless defer_transports is set.

@@ -1,0 +1,32 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The notes about a node that cannot hold or wake its clients."""
+
+from __future__ import annotations
+
+from fake_machine import FakeMachine
+
+from mailha.check import clients
+from mailha.cluster import cib
+
+CIB = cib.parse(b"""<configuration><nodes><node id="1" uname="bob"/></nodes><resources>
+<primitive id="hold" class="ocf" provider="mailha" type="clients"/></resources></configuration>""")
+
+
+def notes(facts):
+    found = clients.find_problems(CIB, {"bob": facts})
+    return [(finding.check, finding.level, finding.found) for finding in found]
+
+
+def test_missing_nftables_is_a_note():
+    machine = FakeMachine()
+    assert notes(clients.collect(machine, CIB)) == [
+        ("clients-not-held", "note", "the nft command is missing on bob")
+    ]
+    machine.children.answer(["nft"])
+    assert not notes(clients.collect(machine, CIB))
+
+
+def test_firewall_that_stops_the_waking_is_a_note():
+    [(name, level, found)] = notes(clients.ClientFacts(unwoken=["192.0.2.25"]))
+    assert (name, level) == ("clients-not-woken", "note")
+    assert "firewall of bob" in found and "192.0.2.25" in found
