@@ -181,7 +181,7 @@ class ByHand(Pair):
         units = " ".join(self.site.units)
         sh(self.lab, node, f"""
             SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet --now postfix {units}
-            mkdir /srv/mail; mount {self.device} /srv/mail
+            cd /; mkdir /srv/mail; mount {self.device} /srv/mail
             for path in {' '.join(self.site.directories)}; do
                 [ -e /srv/mail$path ] || cp -a --parents $path /srv/mail
                 mv $path $path.old; ln -s /srv/mail$path $path

@@ -36,8 +36,8 @@ def down(unit: str) -> tuple[str, str]:
     directory = f"/run/systemd/system/{unit}.service.d"
     return (f"mkdir -p {directory}; printf '[Service]\\nExecStartPre=/bin/false\\n' "
             f">{directory}/broken.conf; systemctl daemon-reload; systemctl stop {unit}",
-            f"rm {directory}/broken.conf; systemctl daemon-reload; systemctl reset-failed {unit}; "
-            f"systemctl start {unit}")
+            f"rm {directory}/broken.conf; systemctl daemon-reload; "
+            f"systemctl reset-failed '{unit}*'; systemctl start {unit}")    # it may be unloaded
 
 
 _FILL = f"read size free < <(df --output=size,avail -B1 {DISK} | tail -n 1)\n" \
