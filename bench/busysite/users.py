@@ -17,10 +17,10 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, Iterator, Sequence
 
 from busysite import load
-from failovertime.pairs import WITH_PORTBLOCK, BySetup, NotMeasured, Pair
+from failovertime.pairs import WITH_PORTBLOCK, ByHand, BySetup, NotMeasured, Pair
 from failovertime.report import Results
 from failovertime.rounds import Returns, Run
-from mailserver.pairs import ADDRESS
+from mailserver.pairs import ADDRESS, sh
 from mailserver.sites import PASSWORD
 from sidebyside.table import render
 
@@ -36,6 +36,9 @@ PATIENCE = 45.0
 Session = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Choice = Callable[[list[float]], float]
 
+_DROP_INDEXES = "rm -f /var/vmail/user*/Maildir/dovecot*"
+"""After a power cut, an inbox on plain ext4 may not open. The logins make these files again."""
+
 _PROGRAMS: dict[str, Choice] = {"median": statistics.median, "last": max}
 
 
@@ -48,12 +51,17 @@ def waiting(pair: Pair) -> Iterator[Returns]:
         with pair.lab.network():
             asyncio.run(_run_programs(returns, ready, end))
 
+    by_hand = pair.wait_until_idle() if isinstance(pair, ByHand) else ""
+    if by_hand:
+        sh(pair.lab, by_hand, _DROP_INDEXES)
     with ThreadPoolExecutor() as pool:
         programs = pool.submit(run)
         try:
             while not ready.wait(1):
                 if programs.done():
                     raise NotMeasured(f"the sessions do not open: {programs.exception()!r}")
+            if by_hand:
+                sh(pair.lab, by_hand, "sync")
             yield returns
             deadline = time.monotonic() + PATIENCE
             while len(returns.times) < load.SESSIONS and time.monotonic() < deadline:
