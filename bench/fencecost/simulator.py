@@ -61,7 +61,7 @@ def write_files(root: Path) -> None:
     (directory / "redfish.json").write_text(json.dumps({"user": USER, "password": PASSWORD}))
     (directory / "lan.conf").write_text(bmc.LAN_CONF.format(
         node=NODE, address=networks.BMC_ADDRESS, number=1, directory=DIRECTORY, user=USER,
-        operator="operator", password=PASSWORD))
+        operator="operator", operators_number=bmc.OPERATORS_NUMBER, password=PASSWORD))
 
 
 def redfish_command(program: str) -> List[str]:
