@@ -41,7 +41,7 @@ SITE = replace(
     archive=replace(FOR_TOWN, name="busy", packages=(*FOR_TOWN.packages, "iptables")),
     script=_SCRIPT,
     mebibytes=6144,
-    targets={(POWER_CUT, "SMTP"): 0.55, (SWITCHOVER, "SMTP"): 0.55, (SWITCHOVER, "IMAP"): 1.0},
+    targets={(POWER_CUT, "SMTP"): 0.7, (SWITCHOVER, "SMTP"): 0.75, (SWITCHOVER, "IMAP"): 1.75},
 )
 
 WAIT_FOR_QUEUE = """

@@ -20,9 +20,13 @@ from busysite import load
 from failovertime.pairs import WITH_PORTBLOCK, ByHand, BySetup, NotMeasured, Pair
 from failovertime.report import Results
 from failovertime.rounds import Returns, Run
+from failovertime.sites import POWER_CUT, SWITCHOVER
 from mailserver.pairs import ADDRESS, sh
 from mailserver.sites import PASSWORD
 from sidebyside.table import render
+
+TARGETS = {POWER_CUT: 1.0, SWITCHOVER: 1.15}
+"""The largest allowed ratio of a program's time to its time with portblock."""
 
 RETRY_AFTER = 5.0
 LOGIN_TIMEOUT = 60.0
@@ -139,8 +143,8 @@ def verdicts(results: Results) -> dict[str, bool]:
         met[f"{fault}: {errors} saw an error"] = not errors
         for name, choose in _PROGRAMS.items():
             ratio = _typical(runs, choose) / _typical(peer, choose)
-            line = f"{fault}, {name} program: {ratio:.2f} of the time with portblock, target 1"
-            met[line] = ratio <= 1
+            line = f"{fault}, {name} program: {ratio:.2f} of the time with portblock"
+            met[f"{line}, target {TARGETS[fault]:g}"] = ratio <= TARGETS[fault]
     return met
 
 

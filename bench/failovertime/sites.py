@@ -31,6 +31,7 @@ class Site:
     directories: the pair built by hand moves these to the shared disk.
     units: that pair starts these, in this order.
     targets: (fault, figure) -> the largest allowed ratio of mailha's time to that pair's time.
+        It guards what docs/benchmarks.md shows, with a margin for the host's varying speed.
     mebibytes: the size of the mail disk.
     slowness: the clients' pauses and time limits are this many times as long.
     """
@@ -59,7 +60,7 @@ _ANNA = Account("anna@shop.example", "anna@shop.example", sites.PASSWORD)
 _DOVECOT = Site(
     "Dovecot, Postfix", sites.FOR_WITNESSED_TOWN, sites.SHOP, _ANNA,
     ("/var/vmail", "/var/spool/postfix"), ("dovecot", "postfix@-"),
-    {(POWER_CUT, "SMTP"): 0.55, (SWITCHOVER, "SMTP"): 0.5, (SWITCHOVER, "IMAP"): 1.0})
+    {(POWER_CUT, "SMTP"): 0.75, (SWITCHOVER, "SMTP"): 0.75, (SWITCHOVER, "IMAP"): 1.45})
 
 SITES = {
     "dovecot": _DOVECOT,

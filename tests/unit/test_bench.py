@@ -100,7 +100,7 @@ def test_failover_phases_add_up_to_the_outage():
         "notice": 4, "fence": 1, "mount": 1, "start": 3}
 
 
-@pytest.mark.parametrize("seconds, lost, met", [(5.5, 0, True), (5.6, 0, False), (1.0, 1, False)])
+@pytest.mark.parametrize("seconds, lost, met", [(7.5, 0, True), (7.6, 0, False), (1.0, 1, False)])
 def test_slow_failover_or_lost_message_misses_the_target(seconds, lost, met):
     def runs(seconds, lost=0):
         return [rounds.Run(dict.fromkeys(clients.FIGURES, seconds), {}, lost, [])]

@@ -33,7 +33,7 @@ COUNT_TIMEOUT = 20.0
 """How long the size is counted while the administrator waits, in seconds."""
 
 LOCKOUT_PER_MILLION = 3
-"""The minutes for which a million files lock the clients out; see docs/benchmarks.md."""
+"""The minutes for which a million files lock the clients out; bench/move measures it."""
 
 MMAP_WRITE_DELAY = 60
 """Seconds for which a program may write through a memory map without changing the file's times."""
