@@ -316,8 +316,8 @@ class Product:
     def journals_data(self, directories: Collection[str]) -> bool:
         """Return True if a new disk with these directories should use data journaling.
 
-        With data journaling, a power cut leaves no half-written files: no damaged index of Dovecot,
-        and no mailbox that Cyrus refuses to open. However, database commits take four times as
+        With data journaling, a power cut very rarely leaves a half-written index of Dovecot, or a
+        mailbox that Cyrus refuses to open. However, database commits take four times as
         long. The cheaper option nodelalloc is not enough; see docs/benchmarks.md.
         """
         return True
