@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import re
-from typing import Callable, Sequence
+from typing import Callable, NamedTuple, Sequence
 
 from manpages import findings, markdown, page
 
@@ -22,13 +22,30 @@ RUNBOOKS = """\
 # Runbooks
 bob is the affected node, and alice the other one. All commands need root, and
 work on either node unless one is named. The resource names are those of Cyrus.
-The manual page of each mail server has these runbooks with its own names, and
-further ones, such as its upgrade:
+The manual page of each mail server has these runbooks with its own names.
+Further runbooks are for [DRBD](runbooks-drbd.md), and for
+[one mail server](runbooks-servers.md).
 
 | mail server | resource | group | page |
 |---|---|---|---|
 {names}
 """
+
+SERVER_RUNBOOKS = """\
+# Runbooks for one mail server
+All commands need root. The [other runbooks](runbooks.md) apply to several mail
+servers.
+
+"""
+
+DRBD_RUNBOOKS = """\
+# Runbooks for DRBD
+All commands need root. [DRBD](drbd.md) describes the daily work and a failed
+disk, and `man mailha-drbd` the handler that keeps an old copy from being used.
+"""
+
+DRBD_SECTIONS_LEFT_OUT = ("NAME", "SYNOPSIS", "DESCRIPTION", "SEE ALSO")
+"""Each other section of mailha-drbd(8) is a runbook."""
 
 PARAMETERS = """\
 # Agents and parameters
@@ -49,10 +66,19 @@ address (`ip`) and a way to log in.
 """
 
 
+class Place(NamedTuple):
+    """The page of docs/ that has a runbook, and the mail server whose resource names it uses."""
+
+    document: str
+    server: str
+
+
 def render() -> dict[str, str]:
     """Return the pages by their names."""
     return {
         "runbooks.md": runbooks(),
+        "runbooks-servers.md": server_runbooks(),
+        "runbooks-drbd.md": drbd_runbooks(),
         "parameters.md": parameters(),
         "findings.md": HEAD.format(source=findings.MEANINGS) + findings.render(),
     }
@@ -61,26 +87,29 @@ def render() -> dict[str, str]:
 def runbooks() -> str:
     """Return the runbooks that several mail servers share, with the resource names of Cyrus."""
     rows = ""
-    of_others: set[str] = set()
     for server in MAIL_SERVERS:
         name = server.agent.name
         rows += f"| {server.name} | `{server.resource}` | `{name}` | `man mailha-{name}` |\n"
-        if name != "cyrus":
-            of_others.update(_chapters(name))
-    titles = [title for title in _chapters("cyrus") if title in of_others]
-    links = {title: f"[{title}](#{markdown.anchor(title)})" for title in titles}
+    return _runbook_page("runbooks.md", RUNBOOKS.format(names=rows))
+
+
+def server_runbooks() -> str:
+    """Return the runbooks that only one mail server has, each with its own resource names."""
+    return _runbook_page("runbooks-servers.md", SERVER_RUNBOOKS)
+
+
+def drbd_runbooks() -> str:
+    """Return the runbooks of mailha-drbd(8)."""
 
     def add_links(paragraph: str) -> str:
-        for title, link in links.items():
-            paragraph = paragraph.replace(f"`{title}`", link)
-        return re.sub(r"`/usr/share/doc/mailha/docs/(\S+)`", r"[\1](\1)", paragraph)
+        return _link_pages(paragraph.replace("SPLIT BRAIN", "[Split brain](#split-brain)"))
 
-    text = RUNBOOKS.format(names=rows)
-    text += "".join(f"- {link}\n" for link in links.values())
-    chapters = _chapters("cyrus", add_links)
-    for title in titles:
-        text += f"\n## {title}\n{chapters[title]}\n"
-    return HEAD.format(source="man/sections/runbooks") + text
+    text = HEAD.format(source="man/mailha-drbd.8.in") + DRBD_RUNBOOKS
+    for level, title, source in markdown.sections(page.render("mailha-drbd.8")):
+        if title not in DRBD_SECTIONS_LEFT_OUT:
+            heading = f"## {title.capitalize()}" if level == 1 else f"### {title}"
+            text += f"\n{heading}\n{markdown.convert(source, add_links)}\n"
+    return text
 
 
 def parameters() -> str:
@@ -101,6 +130,45 @@ def parameters() -> str:
         text += "It also has [the parameters of all fence agents](#all-fence-agents).\n"
         text += _options(specific)
     return text
+
+
+def _runbook_places() -> dict[str, Place]:
+    """Return the place of each runbook of the mail servers, by its title."""
+    places = {title: Place("runbooks-servers.md", "cyrus") for title in _chapters("cyrus")}
+    for server in MAIL_SERVERS:
+        name = server.agent.name
+        for title in _chapters(name):
+            if title not in places:
+                places[title] = Place("runbooks-servers.md", name)
+            elif places[title].server != name:
+                places[title] = Place("runbooks.md", places[title].server)
+    return places
+
+
+def _runbook_page(document: str, introduction: str) -> str:
+    """Return a page of runbooks, with a list of them after the introduction."""
+    places = _runbook_places()
+    links = {}
+    for title, place in places.items():
+        target = "" if place.document == document else place.document
+        links[title] = f"[{title}]({target}#{markdown.anchor(title)})"
+
+    def add_links(paragraph: str) -> str:
+        for title, link in links.items():
+            paragraph = paragraph.replace(f"`{title}`", link)
+        return _link_pages(paragraph)
+
+    contents = body = ""
+    for title, place in places.items():
+        if place.document == document:
+            contents += f"- {links[title]}\n"
+            body += f"\n## {title}\n{_chapters(place.server, add_links)[title]}\n"
+    return HEAD.format(source="man/sections/runbooks") + introduction + contents + body
+
+
+def _link_pages(paragraph: str) -> str:
+    """Replace the installed path of each page of docs/ with a link."""
+    return re.sub(r"`/usr/share/doc/mailha/docs/(\S+)`", r"[\1](\1)", paragraph)
 
 
 def _chapters(server: str, edit: Callable[[str], str] = str) -> dict[str, str]:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 import textwrap
-from typing import Callable, Dict, Iterator, List
+from typing import Callable, Dict, Iterator, List, Tuple
 
 WIDTH = 80
 """The columns of a line of prose."""
@@ -36,9 +36,19 @@ def chapters(page: str, edit: Callable[[str], str] = str) -> Dict[str, str]:
 
     edit: changes each paragraph before it is wrapped.
     """
+    return {title: convert(text, edit) for level, title, text in sections(page) if level == 2}
+
+
+def sections(page: str) -> Iterator[Tuple[int, str, str]]:
+    """Yield the level (1 for .SH, 2 for .SS), the title and the roff text below each heading."""
     parts = re.split(r"^\.S([HS]) (.*)\n", page, flags=re.MULTILINE)
-    return {plain(title): _joined([*_blocks(text.splitlines(), edit)])
-            for kind, title, text in zip(parts[1::3], parts[2::3], parts[3::3]) if kind == "S"}
+    for kind, title, text in zip(parts[1::3], parts[2::3], parts[3::3]):
+        yield (1 if kind == "H" else 2), plain(title), text
+
+
+def convert(text: str, edit: Callable[[str], str] = str) -> str:
+    """Return the text of one section as Markdown. edit: see chapters()."""
+    return _joined([*_blocks(text.splitlines(), edit)])
 
 
 def _joined(blocks: List[str]) -> str:

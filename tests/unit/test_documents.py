@@ -8,7 +8,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-import runbooks  # noqa: F401 (finds the manual's modules)
+import runbooks  # also finds the manual's modules
 from manpages import documents, findings, markdown, page
 
 from mailha.cli import main
@@ -23,7 +23,7 @@ COMMANDS = sorted({
     if command.split()[0] in main.COMMANDS})
 
 
-@pytest.mark.parametrize("name", ["runbooks.md", "parameters.md", "findings.md"])
+@pytest.mark.parametrize("name", documents.render())
 def test_generated_page_is_up_to_date(name: str) -> None:
     assert (DOCS / name).read_text() == documents.render()[name], "call 'make metadata'"
 
@@ -73,9 +73,26 @@ cp -p 'a' \\
 - `call NAME`"""}
 
 
+def all_runbooks() -> str:
+    return documents.runbooks() + documents.server_runbooks() + documents.drbd_runbooks()
+
+
 def test_no_command_of_a_runbook_is_split_across_lines() -> None:
-    assert [line for line in documents.runbooks().splitlines()
+    assert [line for line in all_runbooks().splitlines()
             if line.count("`") % 2 and not line.startswith("```")] == []
+
+
+def test_each_runbook_of_the_manual_pages_is_in_docs_once() -> None:
+    titles = {"Split brain", "The copies differ", "When nothing is promoted"}
+    for name in runbooks.PAGES:
+        titles.update(markdown.chapters(page.render(f"{name}.7")))
+    assert sorted(re.findall(r"^## (.*)", all_runbooks(), re.MULTILINE)) == sorted(titles)
+
+
+def test_each_command_of_the_drbd_runbooks_is_in_docs() -> None:
+    named = [block.text for block in runbooks.blocks("mailha-drbd.8") if block.name]
+    assert len(named) > 5
+    assert [text for text in named if text not in documents.drbd_runbooks()] == []
 
 
 @pytest.mark.parametrize("command", COMMANDS)
