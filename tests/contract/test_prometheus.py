@@ -83,7 +83,7 @@ def test_exporter_serves_and_manual_lists_every_metric(machine):
         kill $!"""], timeout=LIMIT).stdout
     assert "\nnode_textfile_scrape_error 0\n" in served
     assert served.count("\nmailha_") == text.count("\nmailha_")
-    page = (CHECKOUT / "docs/prometheus.md").read_text()
+    page = (CHECKOUT / "docs/monitoring.md").read_text()
     names = [line.split()[2] for line in text.splitlines() if line.startswith("# TYPE")]
     assert [name for name in names if f"`{name}`" not in page] == []
 

@@ -29,7 +29,7 @@ from mailha.status import report as model
 
 pytestmark = pytest.mark.release
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs/cockpit.md"
+MANUAL = Path(__file__).resolve().parents[2] / "docs/monitoring.md"
 
 ARCHIVE = dataclasses.replace(FOR_FIRM, name="cockpit", packages=(*FOR_FIRM.packages, "cockpit"))
 

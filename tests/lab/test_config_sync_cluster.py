@@ -280,7 +280,7 @@ def test_failover_keeps_acknowledged_and_unsent_changes(lab: Lab) -> None:
 
 
 BY_HAND = re.compile(r"^(mailha sync pair .*?) +# on (bob|alice|both)\b", re.MULTILINE)
-PAGE = Path(__file__).resolve().parents[2] / "docs/config-sync-by-hand.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/by-hand.md"
 NO_LOGIN = "/etc/ssh/sshd_config.d/no-login.conf"
 
 

@@ -2,7 +2,7 @@
 """The report as metrics for node_exporter's textfile collector.
 
 Unknown values are omitted. The file is world-readable, so labels contain only names and never text
-from the report. docs/prometheus.md lists the metrics; their names must not change.
+from the report. docs/monitoring.md lists the metrics; their names must not change.
 """
 
 from __future__ import annotations

@@ -79,7 +79,7 @@ def plan_extension(
     if not site.sync:
         raise errors.Failed(
             "this cluster has no ocf:mailha:config-sync resource",
-            remedy="add one first: /usr/share/doc/mailha/docs/config-sync-by-hand.md",
+            remedy="add one first: 'config-sync' in /usr/share/doc/mailha/docs/by-hand.md",
         )
     before = site.contents if site.contents.group else _initial_contents(pair, running)
     with_answers = before._replace(
