@@ -80,7 +80,7 @@ def render() -> dict[str, str]:
         "runbooks-servers.md": server_runbooks(),
         "runbooks-drbd.md": drbd_runbooks(),
         "parameters.md": parameters(),
-        "findings.md": HEAD.format(source=findings.MEANINGS) + findings.render(),
+        "findings.md": HEAD.format(source="man/findings.*") + findings.render(),
     }
 
 

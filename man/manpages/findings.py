@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Generate docs/findings.md from the catalog of findings and from man/findings.ini."""
+"""Generate docs/findings.md from the catalog of findings and from man/findings.*."""
 
 from __future__ import annotations
 
@@ -12,51 +12,8 @@ from mailha.findings.effects import Effect, Takeover
 
 MEANINGS = "man/findings.ini"
 
-PAGE = """\
-# Findings: the names in brackets
-`mailha status`, `mailha check` and the alerts end each problem with a name in
-brackets, such as `[node-offline]`. The remedy is printed below the problem,
-and `mailha check` also explains the harm. To look a name up:
-
-    grep node-offline /usr/share/doc/mailha/docs/findings.md
-
-The last three columns of the table say what still works:
-- **takeover:** whether the standby would serve the site if the active node
-  failed now. The line "Takeover" of `mailha status` shows "no" as "not
-  possible". This is a forecast: no finding blocks a failover.
-- **switchover:** whether `mailha switchover`, `mailha update`, and
-  `mailha maintenance on` for the active node begin. They also need a standby
-  that is online and in service.
-- **drill:** whether `mailha drill` begins. Even with "yes", it refuses if the
-  finding is CRITICAL.
-
-A star means that the effect applies only if the finding names the node that is
-to take over. A name with several effects has several rows. "yes" does not mean
-that the problem is harmless, only that it would be no worse on the standby.
-
-| finding | meaning | takeover | switchover | drill |
-|---|---|---|---|---|
-{rows}
-## Accept a finding
-To accept a finding permanently, add its name to `ignore` in
-[watch.conf](status.md#settings). `--ignore NAME` does that for one run of
-`mailha check`, `switchover`, `maintenance` or `update`.
-
-- For a `degraded` config-sync, the tasks take `--ignore config-sync`.
-- `--ignore version-differs` does not cover a release that is too old for the
-  data.
-- The drill reads only `watch.conf`. It never accepts a finding that is
-  CRITICAL, or that has "no" for the takeover.
-
-## More about a finding
-- Differences between the nodes, and `cannot-start`: [mailha check](check.md)
-- `mail-flow` and `port-unreachable`: [the probe](probe.md)
-- `degraded`: [a server that is full or slow](overload.md), or
-  [config-sync](config-sync.md)
-- `mirror-behind` and `mirror-differs`: [DRBD](drbd.md)
-- The witness, the watchdog and sbd: [watchdogs](watchdog.md)
-- The names that `mailha prove` prints: `man mailha-prove`
-"""
+PAGE = "man/findings.md.in"
+"""The text of the page, after its licence line. {rows} stands for the rows of the table."""
 
 _TAKEOVER = {Takeover.POSSIBLE: "yes", Takeover.DOUBTFUL: "in doubt", Takeover.IMPOSSIBLE: "no"}
 
@@ -71,7 +28,8 @@ def render() -> str:
     for constant, kind in sorted(kinds.items(), key=lambda item: item[1].name):
         cells = [f"`{kind.name}`", meanings[constant], *_cells(kind.effect)]
         rows += f"| {' | '.join(cells)} |\n"
-    return PAGE.format(rows=rows)
+    _licence, _, text = (page.CHECKOUT / PAGE).read_text().partition("\n")
+    return text.replace("{rows}", rows)
 
 
 def _read_meanings() -> dict[str, str]:
