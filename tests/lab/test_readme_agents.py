@@ -21,7 +21,10 @@ from failover.cluster import Cluster
 from failover.products.cyrus import Cyrus
 from twonode.chassislog import IPMI, POWER
 
-README = Path(__file__).resolve().parents[2] / "README.md"
+CHECKOUT = Path(__file__).resolve().parents[2]
+
+PAGES = (CHECKOUT / "README.md").read_text() + (CHECKOUT / "docs/cyrus.md").read_text()
+"""The README has the fence device, and quotes the end of the group that cyrus.md defines."""
 
 FIRMWARE_SECONDS = 600
 """The fenced node stays in its firmware, because a second boot would only cost time."""
@@ -38,8 +41,8 @@ def pair(mail_layer: Path) -> Iterator[Cluster]:
 
 
 def commands(beginning: str) -> str:
-    """Return the README's one block of commands that begins with these words."""
-    [block] = re.findall(rf"```sh\n({beginning}.*?)```", README.read_text(), re.DOTALL)
+    """Return the pages' one block of commands that begins with these words."""
+    [block] = re.findall(rf"```sh\n({beginning}.*?)```", PAGES, re.DOTALL)
     return block
 
 
