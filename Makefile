@@ -8,6 +8,7 @@
 #     make check                        types, style and the quick unit tests
 #     make test-agents                  the agents' unit tests, without root or network, for a package
 #     make format                       format the new and rewritten Python files
+#     make html                         the manual as a site, in build/html
 #     make metadata                     records the public names, and updates their lists in docs/
 #
 # No target enables, starts or stops a service.
@@ -29,6 +30,7 @@ PYTHON = /usr/bin/python3
 # Without compiled modules, a monitor takes twice as long. Debian's packages compile on the node.
 # Each module records its installed path (-d) for tracebacks and debuggers.
 COMPILE = yes
+HTMLDIR = build/html
 
 INSTALL = install
 version := $(shell sed -n 's/^__version__ = "\(.*\)"/\1/p' lib/mailha/__init__.py)
@@ -51,7 +53,7 @@ proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/consol
     mailha/sync/outdated.py mailha/sync/settings.py \
     -name '*.py' | sort)
 
-.PHONY: all install install-prove install-cockpit uninstall uninstall-cockpit check test-agents format metadata
+.PHONY: all install install-prove install-cockpit uninstall uninstall-cockpit check test-agents format html metadata
 
 all:
 	@echo "There is nothing to build: sudo make install"
@@ -142,6 +144,13 @@ test-agents:
 
 format:
 	/usr/bin/python3 tests/lint/formatting.py
+
+# A warning, such as a dead link, is an error. Without -E, only the first run would report it.
+html:
+	@$(PYTHON) -c 'import furo, myst_parser' 2>/dev/null || \
+	    { echo "Sphinx is missing: apt install python3-sphinx python3-myst-parser furo" >&2; exit 1; }
+	$(PYTHON) -B -m sphinx -q -E -W --keep-going -c man/html . $(HTMLDIR)
+	@echo "Open $(HTMLDIR)/index.html in a browser."
 
 metadata:
 	sed -i 's/^\(Version: *\).*/\1$(version)/' rpm/mailha.spec

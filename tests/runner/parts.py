@@ -118,8 +118,13 @@ class CannotSelect(Exception):
 def lint() -> list[Job]:
     return [
         Job("types", ["tests/lint"], ["-k", "mypy"]),
-        Job("style", ["tests/lint"], ["-k", "not mypy"]),
+        Job("style", ["tests/lint"], ["-k", "not mypy and not sphinx"]),
     ]
+
+
+def site() -> list[Job]:
+    """Return the job that builds the manual. It is too slow for `check`."""
+    return [Job("site", ["tests/lint"], ["-k", "sphinx"])]
 
 
 def unit(marks: str = "") -> list[Job]:
@@ -173,7 +178,8 @@ def anywhere() -> list[Job]:
 
 def everything() -> list[Job]:
     """Return the jobs of `all`. The short ones fill the end."""
-    return [*_jobs(_selected("tests/lab", ALL), ["-m", ALL]), *lint(), *unit(), *contract()]
+    clusters = _jobs(_selected("tests/lab", ALL), ["-m", ALL])
+    return [*clusters, *lint(), *site(), *unit(), *contract()]
 
 
 def release() -> list[Job]:
@@ -228,7 +234,7 @@ PARTS: dict[str, Callable[[], list[Job]]] = {
     "quick": quick,
     "lab": lambda: [*journeys([QUICK_JOURNEY]), *lab()],
     "check": lambda: [*lint(), *unit(QUICK)],
-    "lint": lint,
+    "lint": lambda: [*lint(), *site()],
     "unit": unit,
     "contract": contract,
     "anywhere": anywhere,
