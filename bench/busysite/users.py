@@ -17,12 +17,13 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, Iterator, Sequence
 
 from busysite import load
-from failovertime.pairs import WITH_PORTBLOCK, ByHand, BySetup, NotMeasured, Pair
+from failovertime.pairs import WITH_PORTBLOCK, BySetup, NotMeasured, Pair
 from failovertime.report import Results
 from failovertime.rounds import Returns, Run
 from failovertime.sites import POWER_CUT, SWITCHOVER
 from mailserver.pairs import ADDRESS, sh
 from mailserver.sites import PASSWORD
+from sidebyside import command
 from sidebyside.table import render
 
 TARGETS = {POWER_CUT: 1.0, SWITCHOVER: 1.15}
@@ -40,9 +41,6 @@ PATIENCE = 45.0
 Session = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Choice = Callable[[list[float]], float]
 
-_DROP_INDEXES = "rm -f /var/vmail/user*/Maildir/dovecot*"
-"""After a power cut, an inbox on plain ext4 may not open. The logins make these files again."""
-
 _PROGRAMS: dict[str, Choice] = {"median": statistics.median, "last": max}
 
 
@@ -53,19 +51,14 @@ def waiting(pair: Pair) -> Iterator[Returns]:
 
     def run() -> None:
         with pair.lab.network():
-            asyncio.run(_run_programs(returns, ready, end))
+            asyncio.run(_run_programs(pair, returns, ready, end))
 
-    by_hand = pair.wait_until_idle() if isinstance(pair, ByHand) else ""
-    if by_hand:
-        sh(pair.lab, by_hand, _DROP_INDEXES)
     with ThreadPoolExecutor() as pool:
         programs = pool.submit(run)
         try:
             while not ready.wait(1):
                 if programs.done():
                     raise NotMeasured(f"the sessions do not open: {programs.exception()!r}")
-            if by_hand:
-                sh(pair.lab, by_hand, "sync")
             yield returns
             deadline = time.monotonic() + PATIENCE
             while len(returns.times) < load.SESSIONS and time.monotonic() < deadline:
@@ -74,15 +67,27 @@ def waiting(pair: Pair) -> Iterator[Returns]:
             end.set()
 
 
-async def _run_programs(returns: Returns, ready: threading.Event, end: threading.Event) -> None:
+async def _run_programs(
+    pair: Pair, returns: Returns, ready: threading.Event, end: threading.Event
+) -> None:
     tasks = []
     for user in range(1, load.SESSIONS + 1):
-        session = await asyncio.wait_for(_begin_idle(user), LOGIN_TIMEOUT)
+        try:
+            session = await asyncio.wait_for(_begin_idle(user), LOGIN_TIMEOUT)
+        except (ConnectionAbortedError, asyncio.TimeoutError):
+            _repair_inbox(pair, user)
+            session = await asyncio.wait_for(_begin_idle(user), LOGIN_TIMEOUT)
         tasks.append(asyncio.create_task(_stay_connected(user, session, returns)))
     await asyncio.sleep(AGE)
     ready.set()
     while not end.is_set():
         await asyncio.sleep(0.2)
+
+
+def _repair_inbox(pair: Pair, user: int) -> None:
+    """Delete the index of an inbox that does not open after the previous power cut."""
+    command.say(f"{pair.title}: the inbox of user{user} does not open, and gets a new index")
+    sh(pair.lab, pair.wait_until_idle(), f"rm -f /var/vmail/user{user}/Maildir/dovecot*")
 
 
 async def _stay_connected(user: int, session: Session, returns: Returns) -> None:
