@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 from mailha.check.clients import has_resources, holds_too_early
+from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.services.clients import CLIENTS_AGENT
+from mailha.services.contents import SERVICES
 from mailha.site import model, render
-from mailha.site.model import Pair
+from mailha.site.model import Pair, Site
 from mailha.site.patch import Patch, order_name
 from mailha.steps import cluster
 from mailha.steps.step import Step
@@ -41,9 +43,21 @@ class AddClientResources(Step):
             render.put_clients_first(patch, site)
         else:
             render.add_clients(patch, site)
-        if site.mta:
+        if site.mta and not _has_own_filter(running, site):
             order = running.by_id(order_name(site.server[-1].name, site.mta.name))
             if order is not None and order.get("kind") == "Optional":  # as setup has made it
                 render.order_mta(patch, site)
         cluster.ApplyPatch(self.node, self.title, lambda: patch).apply()
         return ""
+
+
+def _has_own_filter(running: Cib, site: Site) -> bool:
+    """Return True if the administrator has put a resource between the services and the server.
+
+    It may be a filter. Only the order with the mail server makes the MTA stop before it.
+    """
+    names = [resource.identifier for resource in all_resources(running)]
+    services, server = site.contents.resource(SERVICES), [part.name for part in site.server]
+    if services not in names:
+        return False
+    return not set(names[names.index(services) + 1 : names.index(server[-1])]) <= set(server)
