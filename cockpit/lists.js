@@ -29,7 +29,8 @@ function entry(state, name, text) {
 }
 
 export function parts(report) {
-    return element("dl", "", ...Object.entries(PART_NAMES).map(
+    const names = report.spare && report.spare.host ? {...PART_NAMES, spare: "Spare"} : PART_NAMES;
+    return element("dl", "", ...Object.entries(names).map(
         ([key, name]) => entry(report[key].state, name, report[key].text)));
 }
 

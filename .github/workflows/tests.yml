@@ -34,6 +34,7 @@ jobs:
           - journey exim
           - journey kopano
           - journey previous
+          - journey spare
           - journey watchdog
     steps:
       - uses: actions/checkout@v4

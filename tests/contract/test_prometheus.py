@@ -14,7 +14,7 @@ from sample_reports import of_active, of_standby
 from mailha.findings.finding import Finding
 from mailha.node.space import Space
 from mailha.status.prometheus import render
-from mailha.status.report import BackupPart, HardwarePart, Part, StatusReport, TimedPart
+from mailha.status.report import BackupPart, HardwarePart, Part, SparePart, StatusReport, TimedPart
 from twonode import image, layer
 from twonode.bare import BareSandbox
 
@@ -56,6 +56,7 @@ def full_report():
     report.disk.file_systems.append(Space('/ä "b"\\\n\udcff', 1, 1, 0, 0, 50))
     report.last_failover = report.last_drill = TimedPart("ok", "", 1798000000)
     report.last_backup = BackupPart("ok", "", 1798000000, False)
+    report.spare = SparePart("ok", "", 1798000000, "carol", 1798000000, False, False)
     report.last_served.time = 1798000000
     report.hardware = [HardwarePart("ok", "", "bob")]
     return report

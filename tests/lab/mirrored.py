@@ -116,18 +116,26 @@ class Traffic:
         """Return the permanent errors that the sender has got."""
         return [reason for _, reason in self._sender.refusals if re.search(r"\(5\d\d,", reason)]
 
+    def acknowledged(self):
+        """Return the messages that have been acknowledged so far."""
+        return {receipt.message_id for receipt in self._sender.receipts}
+
     def missing(self):
         """Return the acknowledged messages that cannot be read now."""
-        return {receipt.message_id for receipt in self._sender.receipts} - self._read()
+        return self.acknowledged() - self._read()
+
+    def stop(self):
+        """Stop sending."""
+        self._sender.finish(0)
 
     def require_all(self):
         """Stop sending, and assert that each acknowledged message can be read."""
-        self._sender.finish(0)
+        self.stop()
         self.wait_for_all()
 
     def wait_for_all(self):
         """Wait until each message that has been acknowledged so far can be read."""
-        wanted = {receipt.message_id for receipt in self._sender.receipts}
+        wanted = self.acknowledged()
 
         def are_stored():
             try:

@@ -124,6 +124,7 @@ def test_standby_reports_the_state_of_the_pair(lab, node):
     assert "dovecot.service dovecot_imapd" in succeed(lab, standby, "guards", "show")
     assert succeed(lab, standby, "guards", "repair").startswith("No ordering cycle")
     assert succeed(lab, standby, "complete", "--", "switchover", "") == "alice bob"
+    assert "This pair has no spare" in succeed(lab, standby, "spare")
 
 
 def test_prove_finds_only_the_pulled_plug(lab, node):

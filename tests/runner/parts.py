@@ -51,6 +51,7 @@ GATE = (
     # Setup, upgrades and restores.
     ("tests/lab/test_update_release.py", "bookworm"),
     ("tests/lab/test_journey_previous.py", "bookworm"),
+    ("tests/lab/test_journey_spare.py", "bookworm"),
     ("tests/lab/test_site_town.py", "bookworm"),
     ("tests/lab/test_restore.py", "bookworm"),
     ("tests/lab/test_bluemind_cluster.py", "bookworm"),

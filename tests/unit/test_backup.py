@@ -24,7 +24,7 @@ from mailha.site import history, render
 from mailha.site.backup import layout
 from mailha.status.gather import View
 from mailha.tasks import roles
-from mailha.tasks.backup import plan as operation
+from mailha.tasks import saving as operation
 from mailha.tasks.description import Description
 
 DATABASE = group(disk("db", "/var/lib/mysql", "/dev/db"), primitive("sql", "ocf:heartbeat:mysql"),

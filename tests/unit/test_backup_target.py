@@ -21,7 +21,7 @@ from mailha.site import history, watch_settings
 from mailha.site.backup import programs
 from mailha.site.backup.layout import DIRECTORY
 from mailha.site.backup.target import MIN_WRITTEN, TargetCheck
-from mailha.tasks.backup import plan as operation
+from mailha.tasks import saving as operation
 from mailha.tasks.description import Description
 
 

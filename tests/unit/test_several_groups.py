@@ -19,7 +19,7 @@ from mailha.status import parts
 from mailha.status.gather import View
 from mailha.tasks import roles
 from mailha.tasks.backup.backup_result import BackupRecorder
-from mailha.tasks.backup.plan import plan_backup
+from mailha.tasks.saving import plan_backup
 from mailha.tasks.restore.on_pair import PairRestore
 
 BUDDY = group(

@@ -17,7 +17,7 @@ from mailha.node import firewall
 from mailha.node.commands import ChildResult
 from mailha.site import history
 from mailha.site.backup.layout import DIRECTORY, UNIT
-from mailha.tasks.backup import plan
+from mailha.tasks import saving
 
 BACKUP = "backup --stop --yes -- true"
 SERVICE = f"{UNIT}.service"
@@ -32,7 +32,7 @@ def scopes(monkeypatch):
         result = machine.execute(*argv[argv.index("--") + 1 :], environment=env)
         return SimpleNamespace(returncode=result.code, kill=lambda: None)
 
-    monkeypatch.setattr(plan.subprocess, "Popen", run)
+    monkeypatch.setattr(saving.subprocess, "Popen", run)
     monkeypatch.setattr(firewall, "read", lambda machine: [])
 
 
@@ -115,13 +115,13 @@ def test_services_return_and_the_next_backup_succeeds(interrupt):
 
 
 def test_archive_is_not_readable_by_other_users(monkeypatch):
-    site, run, masks = Site(), plan.subprocess.Popen, {}
+    site, run, masks = Site(), saving.subprocess.Popen, {}
 
     def record(argv, umask=None, **options):
         masks[argv[argv.index("--") + 1]] = umask
         return run(argv, **options)
 
-    monkeypatch.setattr(plan.subprocess, "Popen", record)
+    monkeypatch.setattr(saving.subprocess, "Popen", record)
     assert site.pair.run("backup -- true").code == 0 and masks["true"] == 0o077
 
 
@@ -142,7 +142,7 @@ def test_backup_does_not_stop_services_that_could_not_start_again():
 
 
 def test_no_backup_is_made_of_a_service_that_has_not_stopped(monkeypatch):
-    monkeypatch.setattr(plan, "SERVING_TIMEOUT", 3)
+    monkeypatch.setattr(saving, "SERVING_TIMEOUT", 3)
     site = Site()
     site.pair.cluster.place = lambda: None
     assert "did not stop within" in site.pair.run(BACKUP).err and not site.saved

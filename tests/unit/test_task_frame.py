@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import argparse
 import fnmatch
+import json
 import shlex
 
 import pytest
@@ -26,12 +27,13 @@ from mailha.console import questions
 from mailha.pair.node import LOG
 from mailha.pair.paths import DIRECTORY, KEY, KNOWN_HOSTS
 from mailha.pair.ssh import task_key
-from mailha.site import history
+from mailha.site import history, properties, spare
 from mailha.site.devices import BMC_PASSWORD
 from mailha.sync.peers import AUTHORIZED_KEYS
-from mailha.tasks import unit
+from mailha.tasks import description, unit
 from mailha.tasks.drill import failover
 from mailha.tasks.setup import change
+from mailha.tasks.spare import copies, receiving
 
 ADD = f"grow {PLACE} +20G"
 DRILL = "drill --switchover --account anna@example.com"
@@ -141,6 +143,23 @@ def switch_over(pair):
     assert execute(pair.bob, "switchover --yes --ignore site-service").code == 0
 
 
+def with_spare():
+    pair, values = serving_pair(), {"host": "carol", "port": "22", "interval": "15", "since": "1"}
+    with pair.alice.process():
+        properties.update(pair.alice, spare.PROPERTY_SET, **values)
+    return pair
+
+
+COPY = "2027-01-03-101500"
+
+
+def as_spare():
+    pair, facts = two_machines(), {"format": 1, "node": "", "time": 1, "paths": [], "points": {}}
+    pair.alice.write(receiving.PAIR, json.dumps({"addresses": ["192.0.2.200"]}))
+    pair.alice.write(f"{copies.DIRECTORY}/{COPY}{description.FILE}", json.dumps(facts))
+    return pair
+
+
 # Dry runs and refusals
 
 DRY_RUNS = [
@@ -157,6 +176,12 @@ DRY_RUNS = [
     (with_data, "restore /backup --yes --ignore mariadb --server dovecot", ""),
     (half_restored, "restore --undo", ""),
     (two_machines, "restore /backup --pair-is-gone --address 192.0.2.201", ""),
+    (with_spare, "spare --interval 30", ""),
+    (with_spare, "spare --copy", ""),
+    (with_spare, "spare --undo --yes", ""),
+    (as_spare, "spare --undo --yes", ""),
+    (as_spare, "spare --prove", ""),
+    (as_spare, f"spare --pair-is-gone --from {COPY} --address 192.0.2.7 --ignore pair-serves", ""),
     (serving_pair, JOIN, ""),
     (serving_pair, "setup --load-ports --debug", ""),
     (serving_pair, "setup --change --yes", NEW_TIMEOUT),

@@ -28,7 +28,7 @@ from mailha.pair.paths import TESTED_DEVICES
 from mailha.products.catalog import mail_servers
 from mailha.services import managers
 from mailha.services.contents import ISOLATED
-from mailha.site import monitor_pause
+from mailha.site import monitor_pause, spare
 from mailha.site.replacement import unfinished_replacement
 from mailha.site.routed import read as read_routed
 from mailha.sync import link, peers, ssh
@@ -182,10 +182,11 @@ def no_cluster(machine: Machine, node: str) -> Finding:
                        f"Pacemaker has stopped on {node}, because the other node has a newer one",
                        "This node cannot join the cluster.", REJOIN_REMEDY, node)
     if machine.files.exists(ISOLATED):
+        task = "spare" if machine.files.exists(spare.STATE_DIRECTORY) else "restore"
         return Finding(catalog.NO_CLUSTER, CRITICAL,
                        f"{node} has no cluster, and 'mailha restore' has isolated its site",
                        "The site answers only at 127.0.0.1, sends nothing, and runs no job.",
-                       "if both nodes are lost for good: mailha restore --pair-is-gone", node)
+                       f"if both nodes are lost for good: mailha {task} --pair-is-gone", node)
     return Finding(catalog.NO_CLUSTER, CRITICAL, f"Pacemaker is not running on {node}",
                    "This node is not monitoring the mail service, and cannot take over.",
                    "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)

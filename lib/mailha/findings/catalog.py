@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from mailha.findings import effects
 
-MAIL, STANDBY, FENCING, WITNESS = "mail", "standby", "fencing", "witness-away"
+MAIL, STANDBY, FENCING, WITNESS, SPARE = "mail", "standby", "fencing", "witness-away", "spare"
 """The alert topics that several kinds share. The ledger of the alerts stores these words."""
 
 OWN = None
@@ -228,6 +228,9 @@ WATCH_DIFFERS = Kind("watch-differs", OWN, effects.NO_EFFECT)
 BACKUP_FAILED = Kind("backup-failed", OWN, effects.NO_EFFECT)
 DISKS_APART = Kind("disks-apart", OWN, effects.NO_EFFECT)
 BACKUP_OLD = Kind("backup-old", OWN, effects.NO_EFFECT)
+SPARE_OLD = Kind("spare-old", SPARE, effects.NO_EFFECT)
+SPARE_UNPROVEN = Kind("spare-unproven", SPARE, effects.NO_EFFECT)
+SPARE_SERVING = Kind("spare-serving", SPARE, effects.NO_EFFECT)
 STANDBY_MAIL = Kind("standby-mail", OWN, effects.NO_EFFECT)
 ALERT_FAILED = Kind("alert-failed", OWN, effects.NO_EFFECT)
 

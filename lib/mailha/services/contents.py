@@ -29,6 +29,9 @@ the site after `mailha setup --undo`.
 RESTORED, ISOLATED = "/var/lib/mailha/restore/opened", "/var/lib/mailha/restore/isolated"
 """One of these files exists on a single server that `mailha restore` has made."""
 
+RESTORED_SITE = "/var/lib/mailha/restore/site.json"
+"""The site list of that server, with its new address. A restore writes it when the site serves."""
+
 REHEARSAL = "/run/mailha/rehearsal"
 """Exists on a node while `mailha setup` is running the site there from a throwaway copy."""
 

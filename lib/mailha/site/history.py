@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The last failover, drill and backup of the pair, and when this node last served.
+"""The last failover, drill, backup and copy to the spare, and when this node last served.
 
 They are kept in files, because Pacemaker forgets a fencing action once both nodes have restarted,
 and `mailha why` takes too long to find it in the logs. A node writes what it knows into a
@@ -19,6 +19,7 @@ from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.site.spare import SpareContact
 from mailha.site.watch_settings import STATE_DIRECTORY
 
 DRILLS = "/var/lib/mailha/drill"
@@ -29,6 +30,7 @@ FAILOVER = f"{STATE_DIRECTORY}/failover.json"
 SERVED = f"{STATE_DIRECTORY}/served.json"
 SKIPPED = f"{STATE_DIRECTORY}/skipped.json"
 BACKUP = f"{STATE_DIRECTORY}/backup.json"
+SPARE = f"{STATE_DIRECTORY}/spare.json"
 SHARED = f"{STATE_DIRECTORY}/history.json"
 
 ATTRIBUTE = "mailha-history"
@@ -71,11 +73,12 @@ class PairHistory:
     drill: float | None = None
     failover: Failover | None = None
     backup: BackupResult | None = None
+    spare: SpareContact | None = None
 
     @property
     def time(self) -> float:
         """The latest time in this record."""
-        times = [event.time for event in (self.failover, self.backup) if event]
+        times = [event.time for event in (self.failover, self.backup, self.spare) if event]
         success = self.backup.last_success if self.backup else None
         return max(self.drill or 0.0, success or 0.0, *times)
 
@@ -97,14 +100,19 @@ class SkippedRun:
 
 def read(machine: Machine, received: Iterable[PairHistory] = ()) -> PairHistory:
     """Return the latest of this node's own events, its saved copy, and the received ones."""
-    known = [PairHistory(last_drill(machine), last_failover(machine), last_backup(machine))]
+    own = PairHistory(last_drill(machine), last_failover(machine), last_backup(machine))
+    own.spare = documents.read(machine, SPARE, SpareContact)
+    known = [own]
     for copy in (documents.read(machine, SHARED, PairHistory), *received):
         if copy and copy.time < machine.clock.wall() + MAX_CLOCK_ERROR:
             known.append(copy)
+    contacts = [record.spare for record in known if record.spare]
+    contacts.sort(key=lambda contact: contact.time)
     return PairHistory(
         max((record.drill for record in known if record.drill), default=None),
         max((record.failover for record in known if record.failover), default=None),
         latest_backup(record.backup for record in known),
+        contacts[-1] if contacts else None,
     )
 
 

@@ -10,12 +10,11 @@ from __future__ import annotations
 import re
 from datetime import datetime, timedelta
 from typing import NamedTuple
-from xml.etree import ElementTree
 
-from mailha.cluster import pacemaker
-from mailha.cluster.cib import QUERY, Cib, pairs
+from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.site import properties
 
 PROPERTY_SET = "mailha-schedule"
 
@@ -97,10 +96,7 @@ def parse(text: str) -> Recurrence:
 
 def read(cib: Cib) -> Schedule | None:
     """Return the schedule; None if there is none, or if it was edited and is not understood."""
-    element = cib.by_id(PROPERTY_SET)
-    if element is None:
-        return None
-    values = {name.removeprefix(f"{PROPERTY_SET}-"): value for name, value in pairs(cib, element)}
+    values = properties.read(cib, PROPERTY_SET)
     try:
         due = datetime.fromtimestamp(int(values["due"]))
         return Schedule(parse(values["when"]), due.timestamp(), values.get("running", ""),
@@ -128,16 +124,8 @@ def end_run(machine: Machine, failure: str) -> None:
 
 def remove(machine: Machine) -> None:
     """Turn the schedule off. Raises errors.Failed."""
-    pacemaker.run_tool(machine, [QUERY[0], "--delete", "--xml-text",
-                                 f'<cluster_property_set id="{PROPERTY_SET}"/>'], TIMEOUT)
+    properties.remove(machine, PROPERTY_SET)
 
 
 def _update(machine: Machine, **values: str) -> None:
-    """Change some properties in one transaction, and keep the others."""
-    section = ElementTree.Element("crm_config")
-    properties = ElementTree.SubElement(section, "cluster_property_set", id=PROPERTY_SET)
-    for key, value in values.items():
-        name = f"{PROPERTY_SET}-{key}"
-        ElementTree.SubElement(properties, "nvpair", id=name, name=name, value=value)
-    pacemaker.run_tool(machine, [QUERY[0], "--modify", "--xml-text",
-                                 ElementTree.tostring(section).decode()], TIMEOUT)
+    properties.update(machine, PROPERTY_SET, **values)

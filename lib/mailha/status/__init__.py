@@ -6,6 +6,7 @@ watch       one run of that timer
 late_disks  ends the ban of a node whose disk has appeared
 remote      gets the report on either node: the standby queries the active node
 backups     the line "Last backup"
+spares      the line "Spare"
 failovers   records a failover
 served      the line "Last served", and the findings about the regular switchover
 comparison  the slow part of `mailha check`, which that timer runs and records

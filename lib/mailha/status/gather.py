@@ -21,10 +21,10 @@ from mailha.flow.result import OK
 from mailha.flow.result import read as read_probe
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history, reach, schedule
+from mailha.site import history, reach, schedule, spare
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import backups, comparison, failovers, hardware, parts, served, topics
+from mailha.status import backups, comparison, failovers, hardware, parts, served, spares, topics
 from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE_PERIOD
 from mailha.why.record import parse_time
@@ -159,11 +159,13 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     last_backup = backups.part(
         [watch_facts.backup, last.backup if last else None],
         backups.known_since(situation, service, compared), settings.ignored, now)
+    spare_line, of_spare = spares.describe(
+        spare.read(situation.cib), history.read(machine).spare, settings.ignored, now)
     findings = [finding for finding in dict.fromkeys([
         *services.find_restart_after_failure(situation, service, now, GRACE_PERIOD),
         *current, *watch_settings.find_problems({situation.here: watch_facts}), *recorded,
         *space.local_disk_findings({situation.here: facts.own_space}),
-        *backups.findings(last_backup),
+        *backups.findings(last_backup), *of_spare,
         *served.findings(schedule.read(situation.cib), history.last_skipped_run(machine), now)])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
@@ -180,5 +182,5 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
         last_failover=parts.last_failover(
             [watch_facts.failover, last.failover if last else None], now),
         last_drill=parts.last_drill([watch_facts.drill, last.drill if last else None], now),
-        last_backup=last_backup)
+        last_backup=last_backup, spare=spare_line)
     return result

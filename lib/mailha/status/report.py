@@ -115,6 +115,22 @@ class BackupPart(TimedPart):
 
 
 @dataclass
+class SparePart(TimedPart):
+    """The spare at a second site.
+
+    time: when the last complete copy began.
+    host: None if the pair has no spare.
+    proved: when a proof last succeeded.
+    is_serving: True if the spare has taken over.
+    """
+
+    host: str | None = None
+    proved: float | None = None
+    has_proof_failed: bool | None = None
+    is_serving: bool | None = None
+
+
+@dataclass
 class ServedPart(TimedPart):
     """When mail last flowed on the standby.
 
@@ -170,6 +186,7 @@ class StatusReport:
     last_failover: TimedPart = field(default_factory=TimedPart)
     last_drill: TimedPart = field(default_factory=TimedPart)
     last_backup: BackupPart = field(default_factory=BackupPart)
+    spare: SparePart = field(default_factory=SparePart)
     hardware: list[HardwarePart] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)

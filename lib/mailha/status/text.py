@@ -77,6 +77,8 @@ def _rows(report: StatusReport, tests: bool) -> Iterator[tuple[str, Part]]:
                 ("Alerts", report.alerts), ("Last served", report.last_served),
                 ("Last failover", report.last_failover),
                 ("Last drill", report.last_drill), ("Last backup", report.last_backup))
+    if report.spare.host:
+        yield "Spare", report.spare
     for bmc in report.hardware:
         yield "Hardware", Part(bmc.state, f"{bmc.node}: {bmc.text}")
         yield from (("  logged", event) for event in bmc.events)

@@ -12,11 +12,11 @@ from typing import Collection
 
 from mailha.alerts.states import AWAY, DANGER, WARN, Problem
 from mailha.findings import catalog
-from mailha.findings.catalog import FENCING, MAIL, STANDBY, WITNESS
+from mailha.findings.catalog import FENCING, MAIL, SPARE, STANDBY, WITNESS
 from mailha.findings.finding import CRITICAL, NOTE, Finding
 from mailha.findings.readiness import rules_out_takeover
 
-ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, catalog.DISK_SPACE.topic, WITNESS)
+ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, catalog.DISK_SPACE.topic, WITNESS, SPARE)
 """The topics that the active node can judge without an answer from the standby."""
 
 GRACE_PERIOD = 15 * 60.0

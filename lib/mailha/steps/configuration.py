@@ -251,17 +251,17 @@ def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
     present = Scanner(machine, selection.select_site(machine, site)).scan().entries
     for path in sorted(present):
         if path not in selected and is_within(path, site.owned) and os.path.lexists(path):
-            _move_away(machine, path)
+            move_away(machine, path)
 
 
 def _make_way_for_links(machine: Machine, links: Sequence[str]) -> None:
     """Move away each local directory whose path is a symbolic link on the other node."""
     for path in links:
         if os.path.isdir(path) and not os.path.islink(path):
-            _move_away(machine, path)
+            move_away(machine, path)
 
 
-def _move_away(machine: Machine, path: str) -> None:
+def move_away(machine: Machine, path: str) -> None:
     """Move a path to OVERWRITTEN, where an earlier copy may have put a user's link."""
     try:
         for parent in sorted(selection.ancestors([path]))[1:]:
@@ -343,14 +343,18 @@ def _copy_files(pair: Pair, site: Contents, own: dict[str, str]) -> None:
 
 def copy_from_backup(
     machine: Machine, directory: str, site: Contents, owners: Sequence[str]
-) -> None:
-    """Give this machine the files that a standby would get. owners: rsync's options for them."""
+) -> list[str]:
+    """Give this machine the files that a standby would get, and return their paths.
+
+    owners: rsync's options for them.
+    """
     node, wanted = local(machine), selection.select_site(machine, site)
     selected = _paths(Scanner(machine, wanted, below=directory).scan())
     options, paths = _prepare_copy(node, site, selected, own_files.find(machine, wanted))
     # A backup has no attributes for a parent directory such as /root.
     command = ["rsync", *options, *owners, "--no-implied-dirs", "--", f"{directory}/", "/"]
     node.run(command, stdin=paths, timeout=COPY_TIMEOUT)
+    return list(filter(None, paths.split("\0")))
 
 
 def _prepare_copy(

@@ -16,6 +16,7 @@ roles           find the active node, and check that the standby is ready
 safeguard       end a task with mail running
 joining         the first SSH login to another machine
 preflight       the checks of a machine that joins a pair
+saving          run a program on the site's data, with the dumps of its databases
 description     what a backup says about its site
 extension       the services and data that are new on the active node
 """

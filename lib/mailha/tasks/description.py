@@ -30,6 +30,9 @@ from mailha.status.gather import View
 from mailha.steps import apt, docker, packages, private_ports, rpm, skeleton, sudo_rules
 
 FILE, CIB = f"{layout.DIRECTORY}/description.json", f"{layout.DIRECTORY}/cib.xml"
+SITE = f"{layout.DIRECTORY}/site.json"
+"""The site list of a single server, which has none in /etc."""
+
 FORMAT = 1
 MAX_SIZE = 256 << 20
 
@@ -82,11 +85,22 @@ class Description:
     sudo: dict[str, Any] | None = None
 
 
+OF_MACHINE = """software needed repositories debconf base_units skeleton parents firewalls closed
+    queues networks sudo""".split()
+"""The fields that add_machine() fills."""
+
+
 def add_machine(
-    machine: Machine, view: View, result: Description, warn: Callable[[str], None]
+    machine: Machine,
+    view: View | None,
+    site: Contents,
+    result: Description,
+    warn: Callable[[str], None],
 ) -> None:
-    """Add what a fresh machine needs. A fact that cannot be read must not prevent the backup."""
-    site = layout.read_site_list(machine)
+    """Add what a fresh machine needs. A fact that cannot be read must not prevent the backup.
+
+    view: None on a single server.
+    """
     if not site.group:
         return  # only the same cluster can restore this backup
     for subject, add in (
@@ -102,14 +116,14 @@ def add_machine(
             warn(f"the backup does not describe the {subject} completely: {error}")
 
 
-def _add_parents(machine: Machine, view: View, site: Contents, result: Description) -> None:
+def _add_parents(machine: Machine, view: View | None, site: Contents, result: Description) -> None:
     paths = topmost({*result.points, *result.paths} - {layout.DIRECTORY})
     result.parents = local(machine).call(skeleton.closed_parents, paths=paths, shared=True)
 
 
-def _add_software(machine: Machine, view: View, site: Contents, result: Description) -> None:
+def _add_software(machine: Machine, view: View | None, site: Contents, result: Description) -> None:
     node, timeout = local(machine), survey.INVENTORY_TIMEOUT
-    decisions = survey.existing_decisions(site, view.situation.cib, node.name)
+    decisions = survey.existing_decisions(site, view.situation.cib, node.name) if view else {}
     inventory = survey.survey_node(node, **decisions).inventory
     result.needed = sorted({*site.packages, *inventory.packages, *inventory.plugins})
     result.software = node.call(
@@ -130,12 +144,14 @@ def _add_software(machine: Machine, view: View, site: Contents, result: Descript
     result.skeleton += node.call(skeleton.link_targets, timeout=timeout)
 
 
-def _add_sudo(machine: Machine, view: View, site: Contents, result: Description) -> None:
+def _add_sudo(machine: Machine, view: View | None, site: Contents, result: Description) -> None:
     result.sudo = sudo_rules.read(machine, site.to_json())
 
 
-def _add_firewalls(machine: Machine, view: View, site: Contents, result: Description) -> None:
-    for name in set(view.situation.status.online) - {result.node}:
+def _add_firewalls(
+    machine: Machine, view: View | None, site: Contents, result: Description
+) -> None:
+    for name in set(view.situation.status.online if view else ()) - {result.node}:
         facts = safety.facts_of(machine, name)
         if not isinstance(facts, str):
             result.firewalls[name] = facts.ports.rules
@@ -146,7 +162,9 @@ def _add_firewalls(machine: Machine, view: View, site: Contents, result: Descrip
         result.closed = private_ports.find(machine, rules, addresses, private_ports.filtered(site))
 
 
-def _add_containers(machine: Machine, view: View, site: Contents, result: Description) -> None:
+def _add_containers(
+    machine: Machine, view: View | None, site: Contents, result: Description
+) -> None:
     if engine.is_mail_server(site):
         result.networks = docker.subnets(machine)
         result.queues = sorted({queue for _, queue in storage.queues(machine) if queue})
@@ -181,15 +199,15 @@ def digest(file: str, poll: Callable[[], object] = lambda: None) -> str:
     return result.hexdigest()
 
 
-def write(machine: Machine, described: Description) -> None:
-    """Take the sample, and write FILE. Raises errors.Failed."""
+def write(machine: Machine, described: Description, directory: str = layout.DIRECTORY) -> None:
+    """Take the sample, and write FILE into the directory of the dumps. Raises errors.Failed."""
     for top in {*described.points, *described.paths}:
         count = SAMPLE_SIZE if top in described.paths else 1
         for path, status in itertools.islice(_directories(machine.root + top), count):
             owner = [status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode)]
             described.sample[path.removeprefix(machine.root)] = owner
     text = json.dumps({"format": FORMAT, **asdict(described)})
-    machine.files.write_atomic(FILE, text.encode(), 0o600)
+    machine.files.write_atomic(f"{directory}/{os.path.basename(FILE)}", text.encode(), 0o600)
 
 
 def read(saved: Machine) -> Description:

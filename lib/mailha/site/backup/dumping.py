@@ -16,7 +16,7 @@ MIN_FREE_BYTES = 2 << 30
 """The space that a dump must leave free, in bytes, capped at a tenth of the file system."""
 
 DumpRunner = Callable[[Sequence[str], Mapping[str, str]], ChildResult]
-"""Runs a command with an environment. The errors are in the stderr of its result."""
+"""Runs a command with an environment."""
 
 
 def dump(
@@ -43,7 +43,8 @@ def dump(
                 remedy=f"make {os.path.dirname(directory)} a symlink to a larger local disk",
             )
         if result.code:
-            lines = result.stderr.decode("utf-8", "replace").strip().splitlines()
+            output = result.stdout + result.stderr
+            lines = output.decode("utf-8", "replace").strip().splitlines()
             raise errors.Failed(
                 f"the dump of {database.name} failed, so {outcome}: "
                 f"{' '.join(lines[-3:]) or f'it {describe_exit(result.code)}'}",

@@ -23,7 +23,7 @@ from mailha.products.dumps import DUMPS, client_command, kind_of
 from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
-from mailha.site import addresses, service, unit_guards
+from mailha.site import addresses, service, spare, unit_guards
 from mailha.site.model import STORAGE, SYNC
 from mailha.site.places import is_within, topmost
 from mailha.sync.profiles import PROFILES
@@ -188,7 +188,8 @@ def _around(machine: Machine, path: str, omitted: Collection[str]) -> Iterator[s
         yield path
     elif path not in omitted:
         for name in sorted(set(machine.files.names(path)) - {"lost+found"}):
-            if LIST_NAME not in name:       # the list of clients, or its temporary file
+            # The list of clients also has a temporary file.
+            if LIST_NAME not in name and name != spare.KEYS:
                 yield from _around(machine, f"{path}/{name}", omitted)
 
 

@@ -10,6 +10,7 @@ counters        raise the UIDs and file numbers of the restored mail
 queues          hold, copy and release queued messages
 on_pair         the checks and steps for a running pair
 on_machine      the same for a fresh machine, with software, isolation and address
+earlier         on a spare, the site that the previous restore has left
 """
 
 from mailha.tasks import HelpLine

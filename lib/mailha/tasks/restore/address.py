@@ -49,6 +49,14 @@ def choose(machine: Machine, saved: ExtractedBackup, new: str) -> list[str]:
     return chosen
 
 
+def with_addresses(site: Contents, chosen: list[str]) -> Contents:
+    """Return the site list with a result of choose()."""
+    main, *others = (cidr.partition("/")[0] for cidr in chosen)
+    more = [ip for ip in site.more_addresses if ip in others]
+    ip6 = site.address6 if site.address6 in others else ""
+    return site._replace(address=main, address6=ip6, more_addresses=more)
+
+
 def require_unused(machine: Machine, site: Contents) -> None:
     """Raise errors.Failed if an address of the pair answers. add() also asks by ARP."""
     node = local(machine)
@@ -66,8 +74,7 @@ def add(machine: Machine, saved: ExtractedBackup, new: str) -> str:
     """Add the addresses now and at each boot, and close the ports that were closed."""
     node, chosen = local(machine), choose(machine, saved, new)
     ips = [cidr.partition("/")[0] for cidr in chosen]
-    ip6 = saved.site.address6 if saved.site.address6 in ips else ""
-    site = saved.site._replace(address=ips[0], address6=ip6)
+    site = with_addresses(saved.site, chosen)
     if node.exists(SCRIPT):  # from an interrupted run
         node.attempt([SCRIPT, "stop"])
     script = address_unit.SCRIPT_TEXT

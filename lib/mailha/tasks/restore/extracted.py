@@ -24,9 +24,9 @@ from mailha.products.dumps import kind_of
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
-from mailha.services import release
+from mailha.services import contents, release
 from mailha.services.data import MARKER
-from mailha.site import closed_ports
+from mailha.site import closed_ports, spare
 from mailha.site.backup import layout
 from mailha.site.docker import engine
 from mailha.site.places import is_within, matches, read_text, topmost
@@ -43,7 +43,7 @@ WORK, BEFORE, UNDONE = ".mailha-restore", ".before-restore-", ".undone-restore-"
 
 LOST_AND_FOUND = "lost+found"
 
-OF_DISK = (WORK, BEFORE, UNDONE, MARK, MARKER, MOVED, generation.NAME, LOST_AND_FOUND)
+OF_DISK = (WORK, BEFORE, UNDONE, MARK, MARKER, MOVED, generation.NAME, spare.KEYS, LOST_AND_FOUND)
 """The beginnings of the names that belong to a disk. They are neither restored nor set aside."""
 
 VERSION = "version"
@@ -87,6 +87,9 @@ class ExtractedBackup:
         self.identity = description.digest(self.directory + main_file)
         self.cib = cib.parse(self.files.files.read(description.CIB, description.MAX_SIZE))
         self.site = layout.read_site_list(self.files)
+        if self.files.files.exists(description.SITE):
+            text = self.files.files.read(description.SITE, contents.MAX_FILE_SIZE)
+            self.site = contents.parse(os.fsdecode(text))
         self.facts = description.read(self.files) if self.is_described else self._derive()
 
     def _derive(self) -> Description:

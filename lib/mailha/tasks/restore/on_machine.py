@@ -7,6 +7,7 @@ and gets neither the cluster's files nor the guards.
 
 from __future__ import annotations
 
+import functools
 import itertools
 import json
 import os
@@ -21,7 +22,7 @@ from mailha.products.dumps import kind_of
 from mailha.products.postfix import integrity
 from mailha.products.postfix.agent import DEFAULT_QUEUE, INSTANCE, PLAIN
 from mailha.services import contents
-from mailha.services.contents import JOBS, MTA, RESTORED, Contents
+from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE, Contents
 from mailha.site import observation, survey
 from mailha.site.docker import engine
 from mailha.site.places import ALWAYS_MOVING, is_volume, is_within
@@ -29,7 +30,7 @@ from mailha.steps import configuration, queue_mounts, skeleton, sudo_rules, unit
 from mailha.steps.step import Step
 from mailha.sync import accounts
 from mailha.sync.account_files import administrators
-from mailha.tasks.restore import address, isolation, places, queues, record, software
+from mailha.tasks.restore import address, earlier, isolation, places, queues, record, software
 from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.record import Restore, RestoreRecord
 
@@ -63,7 +64,8 @@ class MachineRestore(Restore):
             )
         self._choose_places(saved)
         remedy = "mount a larger disk there, or extract the backup to another disk"
-        places.require_room(self.machine, self.record, remedy)
+        if not (self.record.earlier and self.record.earlier.sources):
+            places.require_room(self.machine, self.record, remedy)
         directories = " ".join(place.path for place in self.record.places)
         yield f"This machine becomes the mail server of {saved.title}. Its data: {directories}"
         changes = users.plan(self.node, self.node, backup=saved.directory)
@@ -108,8 +110,11 @@ class MachineRestore(Restore):
         keys = [f"{homes[name].home}/.ssh" for name in administrators(self.machine)]
         spared += filter(os.path.exists, keys)
         for path in ALWAYS_MOVING.intersection(points):  # the machine's own entries stay
-            own = set(self.machine.files.names(path)).difference(saved.files.files.names(path))
-            spared += [f"{path}/{name}" for name in own]
+            brought = {f"{path}/{name}" for name in saved.files.files.names(path)}
+            if self.record.earlier:
+                brought.update(self.record.earlier.paths)
+                self.record.earlier.paths = sorted(brought)
+            spared += {f"{path}/{name}" for name in self.machine.files.names(path)} - brought
         for path in filter(saved.has, sorted({*filter(places.has_data, points), *shared})):
             target = DEFAULT_QUEUE if path in shared else path
             source, copy = os.path.realpath(target), saved.directory + path
@@ -123,7 +128,8 @@ class MachineRestore(Restore):
             isolation.require_possible(self.node)
         elif not self.node.exists(RESTORED):
             address.choose(self.machine, saved, self.record.address)
-            address.require_unused(self.machine, saved.site)
+            if not self.record.earlier:  # in a spare's network, another machine may have it
+                address.require_unused(self.machine, saved.site)
 
     def steps(self, saved: ExtractedBackup) -> list[Step]:
         """Return the steps. Accounts precede packages, which would take their ids."""
@@ -131,12 +137,17 @@ class MachineRestore(Restore):
         steps = []
         if not self.node.exists(RESTORED):
             title = "keep the site's services and jobs from running"
-            steps.append(step("", title, lambda: isolation.hold(machine, site)))
+            steps.append(step("", title, lambda: self._hold(site)))
         create = users.CreateUsers(self.node, self.node, backup=saved.directory)
         steps += [
             step("accounts", create.title, create.apply),
             step("packages", "install the packages", lambda: self._install(saved)),
             step("configuration", "restore the configuration", lambda: self._configure(saved)),
+        ]
+        if self.record.earlier:
+            reuse = functools.partial(earlier.reuse_data, self, self.record.earlier)
+            steps.append(step("reuse", "reuse the data of the previous copy", reuse))
+        steps += [
             places.copy_step(self, saved),
             *places.exchange_steps(self, saved),
             step(
@@ -151,9 +162,18 @@ class MachineRestore(Restore):
             *steps,
             step("address", f"add {new or site.address}", lambda: address.add(machine, saved, new)),
             step("queue", "queue the backup's waiting mail", lambda: self._copy_queues(saved)),
-            step("open", "end the isolation", lambda: isolation.end(machine)),
+            step("open", "end the isolation", self._open),
             step("", "start the services and the jobs", lambda: self._start(saved)),
         ]
+
+    def _hold(self, site: Contents) -> None:
+        isolation.hold(self.machine, site)
+        if self.record.earlier:
+            earlier.retire_units(self, self.record.earlier, site)
+
+    def _open(self) -> None:
+        self.node.remove(accounts.FILE, accounts.BASE)
+        isolation.end(self.machine)
 
     def _install(self, saved: ExtractedBackup) -> str:
         remark = software.install(self.machine, saved, self.record)
@@ -170,16 +190,21 @@ class MachineRestore(Restore):
             pairs = ["0:0", *(f"{before[name]}:{now[name]}" for name in changed)]
             owners.append(f"--{kind}map={','.join(pairs)}")
         failures = skeleton.create(machine, saved.closed_parents())
-        configuration.copy_from_backup(machine, saved.directory, site, owners)
+        copied = configuration.copy_from_backup(machine, saved.directory, site, owners)
+        if previous := self.record.earlier:
+            earlier.discard_files(self, previous, saved, copied)
         # To setup, that directory would mean that this machine has been a standby.
-        node.run(
-            ["mv", "-T", "--backup=numbered", configuration.OVERWRITTEN, f"{DIRECTORY}/replaced"]
-        )
+        replaced = f"{DIRECTORY}/replaced"
+        if previous and previous.sources:  # the machine's own files are saved already
+            replaced += "-last"
+            node.run(["rm", "-rf", replaced])
+        node.run(["mv", "-T", "--backup=numbered", configuration.OVERWRITTEN, replaced])
         # The passwords and /etc/hosts come as from a peer, even if that had this machine's name.
         export = {**json.loads(accounts.snapshot(saved.files, site)), "node": "", "keys": {}}
         warnings = accounts.receive(machine, site, json.dumps(export))
         warnings += [f"warning: cannot close {failure}" for failure in failures]
-        node.remove(accounts.FILE, accounts.BASE)
+        if not previous:  # a spare's next merge needs them, to delete what the pair has deleted
+            node.remove(accounts.FILE, accounts.BASE)
         warnings += sudo_rules.install(machine, saved.sudo_rules)
         if node.exists(programs.TRUSTED_TABLE):  # any host with a node's old address could relay
             node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
@@ -206,6 +231,8 @@ class MachineRestore(Restore):
         units.disable(node, saved.site.guarded.keys() - names)
         units.enable(machine, names)
         places.remove_work(node, sorted({place.disk for place in self.record.places}))
+        if self.record.earlier:
+            earlier.remove_empty_asides(self)
         return f"warning: cannot create {errors.join_names(failures)}" if failures else ""
 
     def _copy_queues(self, saved: ExtractedBackup) -> None:
@@ -240,6 +267,8 @@ class MachineRestore(Restore):
                 remedy=remedy,
             )
         if self.record.is_opening:
+            chosen = address.choose(machine, saved, self.record.address)
+            self.node.write(RESTORED_SITE, address.with_addresses(site, chosen).to_json())
             self.node.remove(f"{DIRECTORY}/{record.NAME}")
         return "\n".join(f"warning: {name} did not start; see its journal" for name in failed)
 

@@ -135,6 +135,17 @@ def move_back(node: Node, record: RestoreRecord) -> None:
                 _move_contents(node, old, new, _relative(place))
 
 
+def move_to_work(restore: Restore, number: int) -> None:
+    """Move the contents of a place to its directory in WORK."""
+    place = restore.record.places[number]
+    with (
+        work_directory(restore.record, place.disk) as work,
+        opened(place.disk, place.inside) as old,
+    ):
+        os.makedirs(f"{work}/{number}", exist_ok=True)
+        _move_contents(restore.node, old, f"{work}/{number}", _relative(place))
+
+
 def _copy(restore: Restore, saved: ExtractedBackup) -> None:
     """Copy the backup to WORK, with empty queues."""
     queued = queues.in_backup(saved)
@@ -144,7 +155,8 @@ def _copy(restore: Restore, saved: ExtractedBackup) -> None:
         for queue in queued:
             if is_within(queue, [place.saved]):
                 patterns.append(f"{glob.escape(queue.removeprefix(place.saved))}/*")
-        command = ["rsync", "-aHAXS", "--numeric-ids", "--delete", "--from0", "--exclude-from=-"]
+        command = ["rsync", "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete-excluded"]
+        command += ["--from0", "--exclude-from=-"]
         with work_directory(restore.record, place.disk) as work:
             command += ["--", f"{saved.directory}{place.saved}/", f"{work}/{number}"]
             reply = restore.node.attempt(command, stdin="\0".join(patterns), timeout=COPY_TIMEOUT)

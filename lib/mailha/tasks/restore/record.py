@@ -68,6 +68,19 @@ class RestoredFile:
 
 
 @dataclass
+class EarlierSite:
+    """What the restores of a spare have brought.
+
+    sources: DataPlace.source of each place whose own data are set aside.
+    paths: the configuration files, and the entries of directories such as /home.
+    """
+
+    sources: list[str] = field(default_factory=list)
+    paths: list[str] = field(default_factory=list)
+    units: list[str] = field(default_factory=list)
+
+
+@dataclass
 class RestoreRecord:
     """One restore.
 
@@ -80,6 +93,7 @@ class RestoreRecord:
     packages: on a fresh machine, the requests for the package manager.
     removed: the packages that have to make way for those.
     address, is_opening: --address and --pair-is-gone.
+    earlier: None unless the machine is a spare.
     """
 
     directory: str
@@ -97,6 +111,7 @@ class RestoreRecord:
     is_opening: bool = False
     is_undoing: bool = False
     counters: dict[str, int] = field(default_factory=dict)
+    earlier: EarlierSite | None = None
 
 
 def read(directory: str) -> RestoreRecord | None:

@@ -32,6 +32,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
+from mailha.services.contents import Contents
 from mailha.site.backup import dumping, layout
 from mailha.site.backup.layout import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
@@ -74,7 +75,9 @@ class BackupPlan(NamedTuple):
     described: has the mount points, and the paths for the backup program.
     stopped: the resources to stop.
     watched: the backup is aborted if one of these resources stops.
-    ban: the name of the constraint that stops the services.
+    ban: the name of the constraint that stops the services; "" if there is none.
+    unit: the name of the cleanup service. Backups with different names may run at the same time.
+    directory: where the dumps and the description are written.
     """
 
     described: Description
@@ -82,6 +85,9 @@ class BackupPlan(NamedTuple):
     stopped: list[str]
     watched: list[str]
     ban: str = UNIT
+    unit: str = UNIT
+    directory: str = DIRECTORY
+    site: Contents = Contents()
 
     @property
     def node(self) -> str:
@@ -122,7 +128,7 @@ def plan_backup(
     described.is_stopped = stop and not resources.unstoppable
     described.dumps = {database.name: "" for database in databases}
     ban = layout.ban_name(situation.cib, UNIT, view.service.server)
-    return BackupPlan(described, databases, stopped, watched, ban)
+    return BackupPlan(described, databases, stopped, watched, ban, site=site)
 
 
 class Backup:
@@ -141,19 +147,71 @@ class Backup:
 
     def run(self, command: Sequence[str], observe: Observer = lambda pid: None) -> int:
         """Run the backup. Return the program's exit code, which is negative for a signal."""
-        with self._deferring_signals(), self._holding_mounts(), self._cleanup_service():
-            self._prepare_directory()
-            for database in self._plan.databases:
-                self._dump(database)
-                self._description.dumps[database.name] = description.digest(
-                    self._machine.root + database.file, self._check_and_renew_ban
-                )
+        with self.running():
+            self.dump_databases()
             if self._plan.stopped:
                 self._stop_services()
-            description.write(self._machine, self._description)
+            description.write(self._machine, self._description, self._plan.directory)
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
             # An archive holds all mail and all passwords.
             return self._run_in_scope([*command, *self._description.paths], observe, umask=0o077)
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Hold the disks, and provide the directory. The next two methods need this context."""
+        with self._deferring_signals(), self._holding_mounts(), self._cleanup_service():
+            directory = self._machine.root + self._plan.directory
+            self._machine.children.run(["rm", "-rf", directory], timeout=SERVING_TIMEOUT)
+            self._machine.files.make_directory(self._plan.directory, 0o700)
+            self._save_configuration()
+            yield
+
+    def dump_databases(self) -> None:
+        """Write the dumps, and put their digests into the description."""
+        for database in self._plan.databases:
+            self._say(f"{self._plan.node}: dump {database.name}")
+            dumping.dump(self._machine, database, self.capture, *self._dump_failure(database))
+            self._description.dumps[database.name] = description.digest(
+                self._machine.root + database.file, self._check
+            )
+
+    def capture(
+        self, command: Sequence[str], environment: Mapping[str, str], stdin: bytes = b""
+    ) -> ChildResult:
+        """Run a program that reads the site's data, and return its output."""
+        with (
+            open(os.memfd_create("stdin"), "w+b") as source,
+            open(os.memfd_create("stdout"), "w+b") as stdout,
+            open(os.memfd_create("stderr"), "w+b") as stderr,
+        ):
+            source.write(stdin)
+            source.seek(0)
+            files = {"stdin": source, "stdout": stdout, "stderr": stderr}
+            code = self._run_in_scope(
+                command, lambda pid: None, env=environment, cwd="/", umask=0o077, **files
+            )
+            stdout.seek(0)
+            stderr.seek(0)
+            return ChildResult(code, stdout.read(), stderr.read())
+
+    def _dump_failure(self, database: DatabaseDump) -> tuple[str, str]:
+        """Return the outcome and the remedy for dumping.dump()."""
+        return "no backup was made", f"fix the cause, or use --no-dump {database.name}"
+
+    def _save_configuration(self) -> None:
+        text = pacemaker.run_tool(self._machine, cib.QUERY, QUERY_TIMEOUT)
+        self._save(description.CIB, text)
+
+    def _save(self, path: str, text: bytes) -> None:
+        """Write the file that has this path in the backup."""
+        name = os.path.basename(path)
+        self._machine.files.write_atomic(f"{self._plan.directory}/{name}", text, 0o600)
+
+    def _restart_commands(self) -> list[list[str]]:
+        """Return the commands with which the cleanup service starts the services again."""
+        if not self._plan.ban:
+            return []
+        return [[CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{self._plan.ban}"/>']]
 
     @contextlib.contextmanager
     def _deferring_signals(self) -> Iterator[None]:
@@ -194,22 +252,23 @@ class Backup:
     @contextlib.contextmanager
     def _cleanup_service(self) -> Iterator[None]:
         """Run the cleanup service. Its unit name also acts as a lock against a second backup."""
+        unit = self._plan.unit
         cleanup = (
-            ["systemctl", "stop", f"{UNIT}-*.scope"],
-            [CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{self._plan.ban}"/>'],
-            ["rm", "-rf", DIRECTORY],
+            ["systemctl", "stop", f"{unit}-*.scope"],
+            *self._restart_commands(),
+            ["rm", "-rf", self._plan.directory],
         )
         if self._is_cleanup_service_running():
             raise errors.Failed(
                 f"another backup is running on {self._plan.node}",
-                remedy=f"wait for it, or abort it with 'systemctl stop {UNIT}'",
+                remedy=f"wait for it, or abort it with 'systemctl stop {unit}'",
             )
         self._machine.children.run(
             [
                 "systemd-run",
                 "--quiet",
                 "--collect",
-                f"--unit={UNIT}",
+                f"--unit={unit}",
                 "--description=mailha backup",
                 # At shutdown, this service must stop while Pacemaker is still running.
                 "--property=After=pacemaker.service",
@@ -226,7 +285,7 @@ class Backup:
         finally:
             # Exit code 5: the administrator has already stopped the service.
             self._machine.children.run(
-                ["systemctl", "stop", UNIT], timeout=SERVING_TIMEOUT, accept=(0, 5)
+                ["systemctl", "stop", unit], timeout=SERVING_TIMEOUT, accept=(0, 5)
             )
             for child in self._children:
                 child.kill()  # a child might not have entered its scope yet
@@ -234,40 +293,12 @@ class Backup:
     def _is_cleanup_service_running(self) -> bool:
         return (
             self._machine.children.run(
-                ["systemctl", "is-active", UNIT], timeout=QUERY_TIMEOUT, accept=range(256)
+                ["systemctl", "is-active", self._plan.unit],
+                timeout=QUERY_TIMEOUT,
+                accept=range(256),
             ).code
             == 0
         )
-
-    def _prepare_directory(self) -> None:
-        """Create the directory for the dumps, and save the CIB in it."""
-        machine = self._machine
-        machine.children.run(["rm", "-rf", machine.root + DIRECTORY], timeout=SERVING_TIMEOUT)
-        machine.files.make_directory(DIRECTORY, 0o700)
-        machine.files.write_atomic(
-            description.CIB, pacemaker.run_tool(machine, cib.QUERY, QUERY_TIMEOUT), 0o600
-        )
-
-    def _dump(self, database: DatabaseDump) -> None:
-        """Dump one database."""
-
-        def run(command: Sequence[str], environment: Mapping[str, str]) -> ChildResult:
-            with open(os.memfd_create("output"), "w+b") as output:
-                code = self._run_in_scope(
-                    command,
-                    env=environment,
-                    cwd="/",
-                    umask=0o077,
-                    stdin=subprocess.DEVNULL,
-                    stdout=output,
-                    stderr=output,
-                )
-                output.seek(0)
-                return ChildResult(code, stderr=output.read())
-
-        self._say(f"{self._plan.node}: dump {database.name}")
-        remedy = f"fix the cause, or use --no-dump {database.name}"
-        dumping.dump(self._machine, database, run, "no backup was made", remedy)
 
     def _stop_services(self) -> None:
         """Ban the services from all nodes, and wait until they have stopped."""
@@ -307,14 +338,12 @@ class Backup:
             if status.places.get(name) or name in status.changing
         ]
 
-    def _run_in_scope(
-        self, argv: Sequence[str], observe: Observer = lambda pid: None, **options: Any
-    ) -> int:
+    def _run_in_scope(self, argv: Sequence[str], observe: Observer, **options: Any) -> int:
         """Run a program in a scope, and keep checking the cluster while it runs.
 
         options: keyword arguments for Popen.
         """
-        self._check_and_renew_ban()
+        self._check()
         child = subprocess.Popen(
             [*self._scope_command(), "--", *argv], pass_fds=self._descriptors, **options
         )
@@ -326,7 +355,9 @@ class Backup:
                     break
                 except subprocess.TimeoutExpired:
                     observe(child.pid)
-            self._check_and_renew_ban()
+                if self._is_interrupted:
+                    break  # an unmount may be waiting
+            self._check()
         return child.returncode
 
     def _scope_command(self) -> list[str]:
@@ -337,7 +368,7 @@ class Backup:
             "--quiet",
             "--collect",
             "--description=mailha backup",
-            f"--unit={UNIT}-{os.getpid()}-{len(self._children)}",
+            f"--unit={self._plan.unit}-{os.getpid()}-{len(self._children)}",
             f"--property=TimeoutStopSec={KILL_AFTER}",
         ]
         # Newer releases of systemd would expand "$NAME" in the arguments.
@@ -345,6 +376,17 @@ class Backup:
         if b"--expand-environment" in usage:
             command.append("--expand-environment=no")
         return command
+
+    def _check(self) -> None:
+        """Raise if the backup must be aborted."""
+        self._check_and_renew_ban()
+
+    def _require_not_ended(self) -> None:
+        if self._is_interrupted:
+            raise KeyboardInterrupt("The backup is incomplete.")
+        if not self._is_cleanup_service_running():
+            unit = self._plan.unit
+            raise errors.Failed(f"the backup was aborted, because {unit}.service was stopped")
 
     def _check_and_renew_ban(self) -> Status:
         """Raise if the backup must be aborted. Otherwise renew the ban and return the status."""
@@ -355,10 +397,7 @@ class Backup:
                     f"the backup was aborted, because Pacemaker is stopping '{name}' on {node}",
                     remedy="run it again on the active node",
                 )
-        if self._is_interrupted:
-            raise KeyboardInterrupt("The backup is incomplete.")
-        if not self._is_cleanup_service_running():
-            raise errors.Failed(f"the backup was aborted, because {UNIT}.service was stopped")
+        self._require_not_ended()
         now = self._machine.clock.monotonic()
         if self._ban_renewed_at is None:
             return status

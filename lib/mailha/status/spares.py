@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The line "Spare". A single copy that fails is no finding: the next one follows in minutes."""
+
+from __future__ import annotations
+
+from typing import Collection
+
+from mailha.findings import catalog, finding
+from mailha.findings.finding import Finding
+from mailha.flow.result import CRITICAL, OK, WARNING, duration
+from mailha.site import spare
+from mailha.site.spare import SpareContact, SpareSettings
+from mailha.status.parts import when
+from mailha.status.report import SparePart
+
+MAX_INTERVALS = 4
+"""A copy is old after so many intervals."""
+
+MAX_PROOF_AGE = 2 * 86400.0
+
+MANUAL = "/usr/share/doc/mailha/docs/spare.md"
+
+
+def describe(
+    settings: SpareSettings | None,
+    recorded: SpareContact | None,
+    ignored: Collection[str],
+    now: float,
+) -> tuple[SparePart, list[Finding]]:
+    """Return the line, and the findings that the administrator does not ignore."""
+    if settings is None:
+        return SparePart(OK, "none; 'mailha spare' keeps a copy at a second site"), []
+    contact = spare.contact_with(settings, recorded)
+    state = contact.state
+    copy = f"copy {duration(now - contact.copied)} old" if contact.copied else "no complete copy"
+    proof = f"last proof {when(state.proved, now)}" if state.proved else "no proof yet"
+    if state.proof_failure:
+        proof = "the last proof has failed"
+    text = "it serves, and accepts no copy" if state.is_serving else f"{copy}; {proof}"
+    findings = [found for found in _find(settings, contact, now) if found.check not in ignored]
+    line = SparePart(OK, f"{settings.host}: {text}", contact.copied, settings.host, state.proved)
+    line.has_proof_failed, line.is_serving = bool(state.proof_failure), state.is_serving
+    if findings:
+        line.state = CRITICAL if state.is_serving else WARNING
+    return line, findings
+
+
+def _find(settings: SpareSettings, contact: SpareContact, now: float) -> list[Finding]:
+    host, state = settings.host, contact.state
+    if state.is_serving:
+        found = f"the spare {host} has taken over, and serves the site"
+        why = "Mail that arrives at this pair does not reach the spare's users."
+        remedy = f'follow "If the old pair comes back" in {MANUAL}'
+        return [Finding(catalog.SPARE_SERVING, finding.CRITICAL, found, why, remedy)]
+    findings = []
+    age = now - (contact.copied or settings.since)
+    if age > MAX_INTERVALS * 60 * settings.interval:
+        found = f"the spare {host} has got no complete copy for {duration(age)}"
+        if contact.failure:
+            found += f": {contact.failure}"
+        why = "If this site is lost, newer mail is lost too."
+        remedy = "fix the cause, and run 'mailha spare --copy' on the active node"
+        findings.append(Finding(catalog.SPARE_OLD, finding.WARNING, found, why, remedy))
+    is_overdue = not findings and now - (state.proved or settings.since) > MAX_PROOF_AGE
+    if state.proof_failure or is_overdue:
+        reason = state.proof_failure or "no proof has ended for two days"
+        found = f"the spare {host} cannot prove its copy: {reason}"
+        why = "It may be unable to serve when this site is lost."
+        remedy = f"on {host}: fix the cause, and run 'mailha spare --prove'"
+        findings.append(Finding(catalog.SPARE_UNPROVEN, finding.WARNING, found, why, remedy))
+    return findings

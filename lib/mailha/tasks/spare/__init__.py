@@ -1,0 +1,17 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The task `mailha spare`.
+
+On the pair:
+plan        make a machine the spare, and undo that
+sending     send a copy; mailha-watch.timer starts that on the active node
+
+On the spare:
+receiving   the only command that the pair's key can run
+copies      the mirror to which the pair writes, and the finished copies
+proof       the daily restore in isolation
+serving     the restore on the day when the pair is gone
+"""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine("keep a copy at a second site, and serve from it", "setting up", position=1)

@@ -1,0 +1,158 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Make a third machine the spare of a pair, and undo that."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from typing import Iterator
+
+from mailha.common import errors
+from mailha.node import space
+from mailha.node.machine import Machine
+from mailha.pair import keys
+from mailha.pair.calls import remote
+from mailha.pair.node import TIMEOUT, Node, local
+from mailha.services import contents
+from mailha.services.contents import ISOLATED, RESTORED, SINGLE_FILE, Contents
+from mailha.site import properties, spare, survey, watch_settings
+from mailha.site.backup import layout
+from mailha.site.docker import engine
+from mailha.site.spare import STATE_DIRECTORY, SpareSettings
+from mailha.status.gather import View
+from mailha.steps import corosync, packages, units
+from mailha.tasks import preflight
+from mailha.tasks.spare import copies, proof, receiving, sending
+
+ROOM_FACTOR = 3
+"""The spare has the data three times: in the mirror, in the finished copies, and restored."""
+
+
+def require_suitable_pair(machine: Machine) -> Contents:
+    """Return the site list. Raises errors.Failed unless a spare could restore and prove a copy."""
+    site, (settings, _) = layout.read_site_list(machine), watch_settings.read(machine)
+    instead = "send a backup to the second site with 'mailha backup'"
+    if not site.group:
+        raise errors.Failed(
+            "'mailha setup' has not made this cluster, so its units and packages are unknown",
+            remedy=instead,
+        )
+    if engine.is_mail_server(site):
+        raise errors.Failed(
+            "mailha cannot dump a database in a container, so a copy of this site would be useless",
+            remedy=f"{instead} and --stop",
+        )
+    if not settings.test_mailbox or not settings.test_password:
+        raise errors.Failed(
+            "without a test mailbox, the spare cannot prove that a user can log in",
+            remedy="add one with 'mailha setup'",
+        )
+    if not machine.files.exists(watch_settings.LINK):
+        raise errors.Failed(
+            "the timer that starts the copies is not enabled",
+            remedy=f"on both nodes: systemctl enable --now {watch_settings.TIMER}",
+        )
+    return site
+
+
+def describe(machine: Machine, view: View, host: Node, interval: int) -> Iterator[str]:
+    """Check a machine, and yield the items of the plan. Raises errors.Failed."""
+    site, here = require_suitable_pair(machine), local(machine)
+    preflight.require_tools([here, host])
+    disk = os.path.dirname(sending.keys_directory(machine, view))
+    [usage] = space.measure(machine, [disk], TIMEOUT)
+    system = packages.list_software(machine, [])["system"]
+    host.call(require_fresh, addresses=site.floating, system=system, used=usage.used)
+    yield f"It accepts a key that can only send copies to {copies.DIRECTORY}."
+    yield f"The active node sends a copy now, and then every {interval} min."
+    yield (
+        "It gets the site's packages, accounts and configuration. Once a day it restores the "
+        "newest copy, without network and without jobs. That also stops its own cron."
+    )
+    yield (
+        f"What it has in {' '.join(sorted(site.mounts))} is set aside once. Whatever you put "
+        "there later is deleted by the next restore."
+    )
+
+
+@remote("spare.require_fresh")
+def require_fresh(machine: Machine, addresses: list[str], system: str, used: int) -> None:
+    """Raise errors.Failed unless this machine can be the spare. used: the size of the data."""
+    node, pair, again = local(machine), receiving.read_pair(machine), "use a fresh machine"
+    ports = {listener.port for listener in machine.sockets.listeners()}
+    has_server = ports & survey.MAILBOX_PORTS and not node.exists(ISOLATED)
+    if has_server or any(map(node.exists, (RESTORED, SINGLE_FILE, contents.FILE))):
+        raise errors.Failed("this machine already has a mail server", remedy=again)
+    if "<primitive" in (node.read(f"{corosync.CIB}/cib.xml") or ""):
+        raise errors.Failed("this machine is a node of a cluster", remedy=again)
+    if pair and set(pair.addresses).isdisjoint(addresses):
+        raise errors.Failed(
+            f"this machine is the spare of the pair at {pair.addresses[0]}",
+            remedy=f"{again}; or delete that pair's copies there with 'mailha spare --undo'",
+        )
+    if (own := packages.list_software(machine, [])["system"]) != system:
+        raise errors.Failed(
+            f"this machine runs {own}, but the pair runs {system}",
+            remedy="install the same release of the distribution",
+        )
+    if pair:
+        return
+    if set(machine.files.names(copies.DIRECTORY)) - {"lost+found"}:
+        raise errors.Failed(f"{copies.DIRECTORY} is not empty", remedy="move its contents away")
+    # With a disk of their own for the copies, the restore checks the room for the third part.
+    has_disk = node.exists(copies.DIRECTORY)
+    directory = copies.DIRECTORY if has_disk else os.path.dirname(copies.DIRECTORY)
+    [usage] = space.measure(machine, [directory], TIMEOUT)
+    if usage.free < (needed := (ROOM_FACTOR - has_disk) * used):
+        raise errors.Failed(
+            f"{directory} has {space.format_size(usage.free)} free, but the spare needs "
+            f"{space.format_size(needed)} there",
+            remedy=f"mount a larger disk at {copies.DIRECTORY}",
+        )
+
+
+def admit(machine: Machine, view: View, host: Node, interval: int) -> SpareSettings:
+    """Exchange the keys, and order the copies. This can be repeated. Raises errors.Failed."""
+    here, directory = local(machine), sending.keys_directory(machine, view)
+    key = keys.create_key(here, f"{directory}/key", receiving.COMMENT).rpartition(" ")[0]
+    lines = []
+    for name in host.names("/etc/ssh"):
+        if re.fullmatch(r"ssh_host_\w+_key\.pub", name):
+            lines.append(f"{sending.HOST_ALIAS} {host.run(['cat', f'/etc/ssh/{name}'])}\n")
+    here.write(f"{directory}/known_hosts", "".join(lines), 0o600)
+    host.call(receiving.admit, key=key, addresses=layout.read_site_list(machine).floating)
+    # The other node may lack the administrator's ssh_config.
+    config = dict(re.findall(r"(?m)^(\w+) (.*)", here.run(["ssh", "-G", "--", host.address])))
+    since = int(machine.clock.wall())
+    settings = SpareSettings(config["hostname"], int(config["port"]), interval, since)
+    sending.SpareLink(machine, view, settings).ask(receiving.STATE)
+    values = {name: str(value) for name, value in settings._asdict().items()}
+    properties.update(machine, spare.PROPERTY_SET, **values)
+    return settings
+
+
+def release(machine: Machine, view: View, settings: SpareSettings) -> str:
+    """End the copies, and delete the pair's key. Return a warning. Raises errors.Failed."""
+    here, directory, warning = local(machine), sending.keys_directory(machine, view), ""
+    properties.remove(machine, spare.PROPERTY_SET)
+    units.stop(here, [sending.UNIT])
+    try:
+        sending.SpareLink(machine, view, settings).ask(receiving.LEAVE)
+    except errors.Failed as error:
+        warning = f"{settings.host} still lists the pair's key, which is deleted now: {error}"
+    here.remove(*(f"{directory}/{name}" for name in ("key", "key.pub", "known_hosts")))
+    with contextlib.suppress(OSError):
+        os.rmdir(machine.root + directory)
+    return warning
+
+
+def delete_copies(machine: Machine) -> None:
+    """On the spare: accept no further copy, and delete all that it has. Raises errors.Failed."""
+    node = local(machine)
+    receiving.authorize(machine, [])
+    receiving.stop_receivers(machine)
+    units.stop(node, [receiving.STORE_UNIT, proof.UNIT])
+    with copies.locked(machine):
+        copies.delete_all(machine)
+    node.run(["rm", "-rf", STATE_DIRECTORY])

@@ -1,0 +1,132 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The proof of a spare: restore the newest copy in isolation, and log in to the test mailbox."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from typing import Iterator, Sequence
+
+from mailha.common import errors
+from mailha.flow import mailbox
+from mailha.flow.clients import REFUSED, reply_of
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.site import watch_settings
+from mailha.site.spare import STATE_DIRECTORY
+from mailha.tasks import arguments
+from mailha.tasks.spare import copies
+
+UNIT = "mailha-spare-proof.service"
+
+RECORD, LOCK = f"{STATE_DIRECTORY}/proof.json", f"{STATE_DIRECTORY}/proof.lock"
+
+INTERVAL, RETRY_INTERVAL = 86400.0, 3600.0
+
+LOGIN_TIMEOUT = 60.0
+"""Seconds for which a server that listens may still be unable to open the mailbox."""
+
+
+@dataclass
+class ProofRecord:
+    """The last proof.
+
+    begun, copy: when it began, and with which copy.
+    failure: why the last proof that has ended has failed.
+    proved, proved_copy: when a proof last succeeded, and with which copy.
+    ignored: the values of --ignore, which count for all later restores.
+    """
+
+    begun: float = 0.0
+    copy: str = ""
+    failure: str = ""
+    proved: float | None = None
+    proved_copy: str = ""
+    ignored: list[str] = field(default_factory=list)
+
+    def is_due(self, now: float) -> bool:
+        """Return True if the next copy is to be proved."""
+        has_succeeded = self.proved is not None and self.proved >= self.begun
+        return abs(now - self.begun) >= (INTERVAL if has_succeeded else RETRY_INTERVAL)
+
+
+def read(machine: Machine) -> ProofRecord:
+    """Return the record, which is empty before the first proof."""
+    return documents.read(machine, RECORD, ProofRecord) or ProofRecord()
+
+
+@contextlib.contextmanager
+def exclusive(machine: Machine) -> Iterator[None]:
+    """Keep other restores of this spare from starting. Raises errors.Failed."""
+    lock = machine.files.lock(LOCK)
+    if lock is None:
+        raise errors.Failed(
+            "this spare is already restoring a copy",
+            remedy=f"wait until that has ended; 'journalctl -fu {UNIT}' shows a daily proof",
+        )
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+def prove(machine: Machine, ignored: Sequence[str]) -> str:
+    """Prove the newest copy, record the result, and return the test user. Raises errors.Failed."""
+    with exclusive(machine):
+        record, names = read(machine), copies.finished(machine)
+        if not names:
+            raise errors.Failed(
+                "this spare has no finished copy yet",
+                remedy="run 'mailha spare --copy' on the active node",
+            )
+        record.begun, record.copy = machine.clock.wall(), names[-1]
+        record.ignored = sorted({*record.ignored, *ignored})
+        documents.write(machine, RECORD, record)
+        try:
+            restore(record.copy, record.ignored)
+            user = log_in(machine, record.copy)
+        except errors.Failed as error:
+            record.failure = errors.one_line(str(error))
+            documents.write(machine, RECORD, record)
+            raise
+        record.failure, record.proved, record.proved_copy = "", machine.clock.wall(), record.copy
+        documents.write(machine, RECORD, record)
+    return user
+
+
+def restore(name: str, ignored: Sequence[str], *options: str) -> None:
+    """Run `mailha restore`, and show its output. Raises errors.Failed with its error."""
+    command = ["/usr/sbin/mailha", "restore", f"{copies.DIRECTORY}/{name}", "--yes", "--on-spare"]
+    command += [*arguments.ignore_options(ignored), *options]
+    result = subprocess.run(
+        command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, errors="replace"
+    )
+    lines = result.stderr.splitlines(keepends=True)
+    reason = lines.pop() if result.returncode and lines else "it was killed"
+    sys.stderr.writelines(lines)
+    if result.returncode:
+        raise errors.Failed(f"the restore has failed: {reason.strip().removeprefix('mailha: ')}")
+
+
+def log_in(machine: Machine, name: str) -> str:
+    """Open the test mailbox of a restored copy, and return its user. Raises errors.Failed."""
+    settings, _ = watch_settings.read(Machine(f"{machine.root}{copies.DIRECTORY}/{name}"))
+    user = settings.test_user or settings.test_mailbox
+    if not user or not settings.test_password:
+        raise errors.Failed("the pair has no test mailbox", remedy="add one with 'mailha setup'")
+    deadline = machine.clock.monotonic() + LOGIN_TIMEOUT
+    while True:
+        try:
+            client = mailbox.log_in("127.0.0.1", user, settings.test_password)
+            with contextlib.closing(client):
+                client.select("INBOX", is_required=True)
+            return user
+        except (mailbox.PasswordRefused, *REFUSED) as error:
+            if isinstance(error, mailbox.PasswordRefused) or machine.clock.monotonic() > deadline:
+                raise errors.Failed(
+                    f"{user} cannot log in at 127.0.0.1: {reply_of(error)}",
+                    remedy="see the mail server's log on the spare",
+                ) from None
+        machine.clock.sleep(2)

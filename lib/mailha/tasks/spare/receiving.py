@@ -1,0 +1,165 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha spare --receive`: the forced command of the pair's key on the spare.
+
+A request is one word, and its reply a SpareState in JSON. Between BEGIN and FINISH, the pair may
+also start rsync's daemon, which can only write, and only inside the mirror.
+"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from typing import NoReturn
+
+from mailha.common import errors
+from mailha.node import documents
+from mailha.node.commands import ENVIRONMENT
+from mailha.node.machine import Machine
+from mailha.pair.calls import remote
+from mailha.pair.node import local
+from mailha.services.contents import RESTORED
+from mailha.site.spare import STATE_DIRECTORY, SpareState
+from mailha.steps import units
+from mailha.sync import peers
+from mailha.tasks.spare import copies, proof
+
+STATE, BEGIN, FINISH, LEAVE = "state", "begin", "finish", "leave"
+
+MODULE = "mirror"
+
+STORE_UNIT, RECEIVER = "mailha-spare-store.service", "mailha-spare-receiver"
+
+PAIR, SERVING = f"{STATE_DIRECTORY}/pair.json", f"{STATE_DIRECTORY}/serving"
+RSYNCD_FILE = f"{STATE_DIRECTORY}/rsyncd.conf"
+
+COMMENT = "mailha-spare"
+
+SILENCE_TIMEOUT = 600
+"""Seconds after which either rsync gives up a silent peer."""
+
+_KEY_OPTIONS = 'restrict,command="/usr/sbin/mailha spare --receive"'
+
+_RSYNCD_TEXT = f"""\
+# Made by 'mailha spare'.
+reverse lookup = no
+[{MODULE}]
+path = {copies.MIRROR}
+use chroot = yes
+read only = no
+write only = yes
+uid = 0
+gid = 0
+numeric ids = yes
+munge symlinks = no
+transfer logging = no
+timeout = {SILENCE_TIMEOUT}
+"""
+
+
+@dataclass
+class PairRecord:
+    """The pair that this spare belongs to.
+
+    addresses: its floating addresses.
+    caller, called: the address from which it last began a copy, and when.
+    """
+
+    addresses: list[str]
+    caller: str = ""
+    called: float | None = None
+
+
+def read_pair(machine: Machine) -> PairRecord | None:
+    """Return the record; None if this machine is no spare."""
+    return documents.read(machine, PAIR, PairRecord)
+
+
+def is_serving(machine: Machine) -> bool:
+    """Return True if the administrator has said that the pair is gone."""
+    return machine.files.exists(SERVING) or machine.files.exists(RESTORED)
+
+
+@remote("spare_receiving.admit")
+def admit(machine: Machine, key: str, addresses: list[str]) -> None:
+    """Make this machine the spare of the pair that has a key. Raises errors.Failed."""
+    for directory in (copies.DIRECTORY, STATE_DIRECTORY):
+        local(machine).make_directory(directory, 0o700)
+        os.chmod(machine.root + directory, 0o700)  # it may be the top of a disk
+    machine.files.write_atomic(RSYNCD_FILE, _RSYNCD_TEXT.encode(), 0o600)
+    documents.write(machine, PAIR, PairRecord(addresses))
+    machine.files.remove(SERVING)
+    authorize(machine, [f"{_KEY_OPTIONS} {peers.checked_key(key)} {COMMENT}"])
+
+
+def authorize(machine: Machine, lines: list[str]) -> None:
+    """Replace the pair's line in root's authorized_keys."""
+    peers.authorize(machine, lambda line: line.startswith(f"{_KEY_OPTIONS} "), lines)
+
+
+def answer(machine: Machine, request: str, caller: str) -> SpareState:
+    """Serve one request. caller: its IP address. Raises errors.Failed."""
+    pair = read_pair(machine)
+    if pair is None:
+        raise errors.Failed("this machine is no spare", remedy="run 'mailha spare HOST' again")
+    if request == LEAVE:
+        authorize(machine, [])
+    elif request == STATE or is_serving(machine):
+        pass
+    elif request == BEGIN:
+        stop_receivers(machine)  # that of a node that has died may still be waiting
+        with copies.locked(machine):
+            _store(machine)
+            copies.open_mirror(machine)
+        documents.write(machine, PAIR, PairRecord(pair.addresses, caller, machine.clock.wall()))
+    elif request == FINISH:
+        stop_receivers(machine)
+        with copies.locked(machine):
+            copies.close_mirror(machine)
+        start_unit(machine, STORE_UNIT, "--store")
+    elif request.startswith("rsync --server --daemon"):
+        _become_rsync()
+    else:
+        raise errors.Failed("this key can only send copies")
+    return state(machine)
+
+
+def state(machine: Machine) -> SpareState:
+    """Return what the pair is told."""
+    is_busy = bool(units.running(local(machine), [STORE_UNIT, proof.UNIT]))
+    record = proof.read(machine)
+    return SpareState(record.proved, record.failure, is_busy, is_serving(machine))
+
+
+def store_and_prove(machine: Machine) -> None:
+    """Finish the copy that has arrived, and start its proof if one is due."""
+    with copies.locked(machine):
+        _store(machine)
+    is_due = proof.read(machine).is_due(machine.clock.wall())
+    if is_due and not is_serving(machine) and not machine.files.is_locked(proof.LOCK):
+        start_unit(machine, proof.UNIT, "--prove")
+
+
+def start_unit(machine: Machine, name: str, option: str) -> None:
+    """Run `mailha spare` in the background, unless it is running. Raises errors.Failed."""
+    node = local(machine)
+    if not units.running(node, [name]):
+        command = ["systemd-run", "--quiet", "--collect", f"--unit={name}", "--nice=10"]
+        command += ["--property=IOSchedulingPriority=7", f"--description=mailha spare {option}"]
+        node.run([*command, "/usr/sbin/mailha", "spare", option])
+
+
+def stop_receivers(machine: Machine) -> None:
+    """End each rsync that writes to the mirror."""
+    local(machine).run(["systemctl", "stop", f"{RECEIVER}-*.scope"], timeout=units.STOP_TIMEOUT)
+
+
+def _store(machine: Machine) -> None:
+    record = proof.read(machine)
+    copies.store(machine, [record.copy, record.proved_copy])
+
+
+def _become_rsync() -> NoReturn:
+    """Run the daemon with fixed arguments. The client can choose only what the module allows."""
+    scope = ["systemd-run", "--scope", "--quiet", "--collect", f"--unit={RECEIVER}-{os.getpid()}"]
+    daemon = ["rsync", "--server", "--daemon", f"--config={RSYNCD_FILE}", "."]
+    os.execvpe(scope[0], [*scope, "--property=TimeoutStopSec=3", *daemon], ENVIRONMENT)

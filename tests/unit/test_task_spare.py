@@ -1,0 +1,184 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The copies on a spare, on real directories; and what the pair reports and refuses."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from fake_pair import serving_pair
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.site.spare import SpareContact, SpareSettings, SpareState
+from mailha.status import spares, topics
+from mailha.tasks import description
+from mailha.tasks.spare import copies, proof, sending
+
+needs_rsync = pytest.mark.skipif(not shutil.which("rsync"), reason="rsync is not installed")
+
+HOUR, DAY = 3600, 86400
+NOW = 1_800_000_000
+SETTINGS = SpareSettings("carol", 22, 15, NOW - 10 * DAY)
+
+
+class Spare:
+    """The directory of a spare's copies. receive() does what the pair's rsync does."""
+
+    def __init__(self, root):
+        self.machine, self.top, self.now = Machine(root), Path(root + copies.DIRECTORY), NOW
+        self.machine.clock.wall = lambda: self.now
+        self.mirror = self.top / "mirror"
+
+    def receive(self, files, paths=("/var/vmail",)):
+        copies.open_mirror(self.machine)
+        facts = {"format": 1, "node": "alice", "time": self.now, "paths": paths, "points": {}}
+        for name, text in {**files, description.FILE[1:]: json.dumps(facts)}.items():
+            (self.mirror / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.mirror / name).write_text(text)
+        os.utime(self.mirror / description.FILE[1:], (self.now, self.now))
+        copies.close_mirror(self.machine)
+
+    def store(self, files, needed=(), **options):
+        self.receive(files, **options)
+        copies.store(self.machine, needed)
+        return self.top / copies.finished(self.machine)[-1]
+
+
+@pytest.fixture
+def spare(tmp_path):
+    return Spare(str(tmp_path))
+
+
+@needs_rsync
+def test_change_in_the_mirror_does_not_reach_a_finished_copy(spare):
+    first = spare.store({"var/vmail/1": "saved", "var/vmail/2": "same"})
+    (spare.mirror / "var/vmail/1").chmod(0o400)
+    second = spare.store({"var/vmail/3": "new"})
+    assert (first / "var/vmail/1").stat().st_mode != (second / "var/vmail/1").stat().st_mode
+    assert (first / "var/vmail/2").samefile(second / "var/vmail/2")
+    assert not (first / "var/vmail/3").exists()
+
+
+@needs_rsync
+def test_unfinished_transfer_is_no_copy(spare):
+    first = spare.store({"var/vmail/1": "saved"})
+    copies.open_mirror(spare.machine)
+    (spare.mirror / "var/vmail/1").unlink()
+    with pytest.raises(errors.Failed):
+        copies.close_mirror(spare.machine)
+    copies.finish_for_good(spare.machine)
+    assert copies.finished(spare.machine) == [first.name] and (first / "var/vmail/1").exists()
+
+
+@needs_rsync
+def test_copy_that_cannot_be_stored_is_still_served_from(spare, monkeypatch):
+    first = spare.store({"var/vmail/1": "saved"})
+    spare.receive({"var/vmail/2": "new"})
+    monkeypatch.setattr(copies, "RSYNC", ["sh", "-c", "echo No space left >&2; exit 11", "sh"])
+    with pytest.raises(errors.Failed, match="cannot store the copy .*: No space left"):
+        copies.store(spare.machine, [])
+    copies.finish_for_good(spare.machine)
+    older, newest = copies.finished(spare.machine)
+    assert older == first.name and (spare.top / newest / "var/vmail/2").read_text() == "new"
+
+
+@needs_rsync
+def test_path_that_has_left_the_site_leaves_the_mirror(spare, tmp_path):
+    first = spare.store({"var/vmail/1": "", "var/www/1": ""}, paths=["/var/vmail", "/var/www"])
+    (tmp_path / "foreign").mkdir()
+    (tmp_path / "foreign/file").touch()
+    (spare.mirror / "srv").symlink_to(tmp_path / "foreign")
+    second = spare.store({}, paths=["/var/vmail", "/srv/mail"])
+    assert (first / "var/www/1").exists() and (tmp_path / "foreign/file").exists()
+    for top in (second, spare.mirror):
+        assert sorted(os.listdir(top / "var")) == ["backups", "vmail"]
+
+
+@needs_rsync
+def test_many_copies_do_not_displace_those_of_past_days_or_the_proved_one(spare):
+    names = []
+    for seconds in (0, DAY, DAY, HOUR, DAY, 60, 60, 60, -5 * DAY):
+        spare.now += seconds
+        names.append(spare.store({"var/vmail/1": ""}, needed=names[3:4]).name)
+    assert copies.finished(spare.machine) == [names[number] for number in (1, 2, 3, 4, 7, 8)]
+    assert copies.made_at(spare.machine, names[-1]) == spare.now
+
+
+@needs_rsync
+def test_later_pass_sends_only_changed_directories_and_follows_no_link(tmp_path):
+    source, target = tmp_path / "source", tmp_path / "target"
+    for name in ("anna/.a[1]*\\/cur/1", "anna/.other/cur/2", "bert/secret/3"):
+        (source / name).parent.mkdir(parents=True)
+        (source / name).touch()
+    (source / "eve").symlink_to("bert")
+    changed = [f"{source}/anna/.a[1]*\\", f"{source}/eve/secret"]
+    command = [*copies.RSYNC, *sending.FILTER_OPTIONS, source, target]
+    subprocess.run(command, input=sending.patterns(changed), check=True)
+    sent = [name for _, _, names in os.walk(target) for name in names]
+    assert sorted(sent) == ["1", "eve"] and not list(target.rglob("secret"))
+
+
+@pytest.mark.parametrize(
+    "proved, hours, is_due", [(NOW, 23, False), (NOW, 24, True), (None, 0.5, False), (0, 1, True)]
+)
+def test_proof_is_due_daily_and_hourly_after_a_failure(proved, hours, is_due):
+    assert proof.ProofRecord(begun=NOW, proved=proved).is_due(NOW + hours * HOUR) == is_due
+
+
+@pytest.mark.parametrize(
+    "minutes, state, names",
+    [
+        (59, SpareState(NOW - DAY), []),
+        (61, SpareState(NOW - DAY), ["spare-old"]),
+        (9000, SpareState(NOW - 7 * DAY), ["spare-old"]),
+        (1, SpareState(NOW - 3 * DAY), ["spare-unproven"]),
+        (61, SpareState(NOW - DAY, "no login"), ["spare-old", "spare-unproven"]),
+        (9000, SpareState(is_serving=True), ["spare-serving"]),
+    ],
+)
+def test_old_copy_or_failed_proof_causes_one_alert(minutes, state, names):
+    contact = SpareContact(NOW, NOW, "No space left", NOW - 60 * minutes, state)
+    line, findings = spares.describe(SETTINGS, contact, [], NOW)
+    assert [finding.check for finding in findings] == names and (line.state == "ok") == (not names)
+    assert len(topics.problems(findings, was_fault=False, is_updating=False)) == len(names[:1])
+    assert spares.describe(SETTINGS, contact, names, NOW)[0].state == "ok"
+
+
+def test_new_spare_does_not_inherit_the_results_of_the_previous_one():
+    contact = SpareContact(NOW - 60, NOW - 60, "", NOW - 60, SpareState(is_serving=True))
+    line, findings = spares.describe(SETTINGS._replace(since=NOW), contact, [], NOW)
+    assert line.text == "carol: no complete copy; no proof yet" and not findings
+
+
+@pytest.mark.parametrize(
+    "line, node, code, text",
+    [
+        ("spare", "bob", 0, "has no spare"),
+        ("spare carol", "bob", 1, "run the command on alice"),
+        ("spare --copy", "alice", 1, "has no spare"),
+        ("spare --pair-is-gone --yes", "alice", 1, "this machine is no spare"),
+        ("spare --interval 0", "alice", 2, "between 1 and 1440"),
+        ("spare --from 2027-01-01-000000", "alice", 2, "need --pair-is-gone"),
+    ],
+)
+def test_command_says_what_it_lacks(line, node, code, text):
+    result = serving_pair().run(line, on=node)
+    assert result.code == code and text in " ".join((result.out + result.err).split())
+
+
+@pytest.mark.parametrize(
+    "missing, text",
+    [
+        ("/etc/mailha/site.json", "'mailha setup' has not made this cluster"),
+        ("/etc/mailha/watch.conf", "without a test mailbox"),
+    ],
+)
+def test_pair_whose_copy_could_not_be_proved_is_refused(missing, text):
+    pair = serving_pair()
+    pair.alice.files.remove(missing)
+    assert text in pair.run("spare carol --yes").err
