@@ -86,9 +86,10 @@ class SingleBackup(Backup):
     def _save_configuration(self) -> None:
         site = self._plan.site
         cib = ElementTree.Element("cib")
-        resources = ElementTree.SubElement(
-            ElementTree.SubElement(cib, "configuration"), "resources"
-        )
+        configuration = ElementTree.SubElement(cib, "configuration")
+        nodes = ElementTree.SubElement(configuration, "nodes")
+        ElementTree.SubElement(nodes, "node", id="1", uname=self._plan.node)
+        resources = ElementTree.SubElement(configuration, "resources")
         if site.server:  # a restore raises the counters of this product
             names = {"id": site.server, "class": "ocf", "provider": "mailha", "type": site.server}
             ElementTree.SubElement(resources, "primitive", names)
