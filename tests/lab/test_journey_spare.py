@@ -17,6 +17,7 @@ import pytest
 from alert_relay import AlertRelay
 from bare_machines import ADDRESS, booted, log_in, message_arrives, set_up_unattended
 from journeys import healthy, messages_to, repeat_until_success, succeed, switch_over
+from kept_addresses import restart
 from mailserver.sites import FOR_OFFICE, OFFICE, PASSWORD
 from mirrored import other, task
 from restoring import ARCHIVE, DIRECTORY, documented, extract, install_fresh, save
@@ -29,7 +30,7 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 MANUAL = Path(__file__).resolve().parents[2] / "docs/spare.md"
 
 ANNA, BERT, PROBE = "anna@office.example", "bert@office.example", "probe@office.example"
-SPARE, SECOND_MACHINE, NEW_ADDRESS = "192.0.2.13", "192.0.2.12", "192.0.2.200"
+SPARE, SECOND_MACHINE = "192.0.2.13", "192.0.2.12"
 
 COPIES, KEYS = "/var/backups/mailha-spare", "/var/lib/mailha-disk/.mailha-spare"
 
@@ -44,6 +45,14 @@ adduser --quiet --disabled-password --gecos '' staying
 
 MOVE_TO_SECOND_SITE = """ip address flush dev eth0; ip address flush dev eth1
 ip route add 198.51.100.0/24 dev eth2; ip route add default via 192.0.2.1"""
+
+# At each boot, the lab gives carol her old addresses.
+RENUMBER = """cd /etc/systemd; mkdir system/systemd-networkd.service.d
+printf '%s\\n' [Service] 'ExecStartPre=+ip -4 address flush scope global' \\
+    >system/systemd-networkd.service.d/lab.conf
+printf '%s\\n' [Match] Name=eth2 [Network] LinkLocalAddressing=no Address=192.0.2.23/24 \\
+    Gateway=192.0.2.1 >network/second-site.network
+systemctl enable systemd-networkd systemd-networkd-wait-online"""
 
 SSH = (
     f"ssh -i {KEYS}/key -o IdentitiesOnly=yes -o BatchMode=yes -o HostKeyAlias=mailha-spare "
@@ -89,10 +98,14 @@ def acknowledged():
     return set()
 
 
-def join_and_run(lab, node, guest, *arguments):
-    """Run a command that needs a login, with the join command that it prints."""
+def join(lab, node, guest, *arguments):
+    """Run a command that lacks a login, and then the join command that it prints."""
     line = re.search(r"mailha setup --join '.*'", task(lab, node, *arguments).stdout)
     sh(lab, guest, line.group())
+
+
+def join_and_run(lab, node, guest, *arguments):
+    join(lab, node, guest, *arguments)
     return succeed(lab, node, *arguments)
 
 
@@ -321,13 +334,16 @@ def test_setup_with_a_new_second_machine_is_the_way_back(lab, traffic):
     install_fresh(lab, "bob")
     wait_for("the new machine", lambda: booted(lab, "bob"))
     sh(lab, "bob", MOVE_TO_SECOND_SITE)
-    answers = [f"other: {SECOND_MACHINE}", f"address: {NEW_ADDRESS}", "disk: /dev/san-second"]
+    answers = [f"other: {SECOND_MACHINE}", f"address: {SPARE}", "disk: /dev/san-second"]
     answers += [f"bmc-user: {BMC_OPERATOR}", f"bmc-password: {BMC_PASSWORD}"]
     answers += ["reset.carol: no", "reset.bob: no", ""]
     lab.copy_in("carol", "/root/answers", "\n".join(answers).encode(), 0o600)
-    output = join_and_run(lab, "carol", "bob", "setup", "--answers", "/root/answers")
-    assert "Dovecot is running in the cluster, on carol" in output
+    setup = ("setup", "--answers", "/root/answers")
+    join(lab, "carol", "bob", *setup)
+    assert "carol must boot with only an address of its own" in words(task(lab, "carol", *setup))
+    sh(lab, "carol", RENUMBER)
+    restart(lab, "carol")
+    assert "Dovecot is running in the cluster, on carol" in succeed(lab, "carol", *setup)
     repeat_until_success(lab, "carol", "switchover", "--yes")
-    Served.address = NEW_ADDRESS
     traffic.require_all()
     assert sh(lab, "bob", CONTACTS).split() == ["Dora"] * 3
