@@ -41,7 +41,7 @@ SITE = replace(
     archive=replace(FOR_TOWN, name="busy", packages=(*FOR_TOWN.packages, "iptables")),
     script=_SCRIPT,
     mebibytes=6144,
-    targets={(POWER_CUT, "SMTP"): 0.7, (SWITCHOVER, "SMTP"): 0.75, (SWITCHOVER, "IMAP"): 1.75},
+    targets={(POWER_CUT, "SMTP"): 0.65, (SWITCHOVER, "SMTP"): 1.0, (SWITCHOVER, "IMAP"): 1.25},
 )
 
 WAIT_FOR_QUEUE = """

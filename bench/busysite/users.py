@@ -20,13 +20,12 @@ from busysite import load
 from failovertime.pairs import WITH_PORTBLOCK, BySetup, NotMeasured, Pair
 from failovertime.report import Results
 from failovertime.rounds import Returns, Run
-from failovertime.sites import POWER_CUT, SWITCHOVER
 from mailserver.pairs import ADDRESS, sh
 from mailserver.sites import PASSWORD
 from sidebyside import command
 from sidebyside.table import render
 
-TARGETS = {POWER_CUT: 1.0, SWITCHOVER: 1.15}
+TARGET = 1.0
 """The largest allowed ratio of a program's time to its time with portblock."""
 
 RETRY_AFTER = 5.0
@@ -149,7 +148,7 @@ def verdicts(results: Results) -> dict[str, bool]:
         for name, choose in _PROGRAMS.items():
             ratio = _typical(runs, choose) / _typical(peer, choose)
             line = f"{fault}, {name} program: {ratio:.2f} of the time with portblock"
-            met[f"{line}, target {TARGETS[fault]:g}"] = ratio <= TARGETS[fault]
+            met[f"{line}, target {TARGET:g}"] = ratio <= TARGET
     return met
 
 
