@@ -244,6 +244,17 @@ def test_spare_forgets_what_the_pair_has_deleted_and_keeps_older_copies(lab):
     assert succeeds(lab, "carol", f"test -d {first}/home/former") and len(later) <= 4
 
 
+def test_new_user_with_a_former_uid_and_a_name_of_the_spare_harms_no_file(lab):
+    node = healthy(lab)
+    uid = sh(lab, node, "id -u staying")
+    sh(lab, "carol", "touch /home/own/precious")
+    sh(lab, node, f"userdel -r staying; useradd --create-home --uid {uid} own")
+    assert copy_and_prove(lab, node).returncode == 0
+    assert sh(lab, "carol", "stat -c %u /home/own") == uid
+    assert sh(lab, "carol", f"stat -c %u {finished_copies(lab)[0]}/home/staying") == uid
+    assert succeeds(lab, "carol", "test -e /.before-restore-*/home/own/precious")
+
+
 def test_undo_ends_the_copies_and_the_machine_can_be_the_spare_again(lab):
     node = healthy(lab)
     succeed(lab, node, "spare", "--undo", "--yes")

@@ -187,17 +187,25 @@ class CreateUsers(Step):
     """Create the source's users and groups on the standby, and renumber those that differ.
 
     backup: the directory on the source from which the accounts come. Its files keep their owners.
+    spared: a directory above that one, if all its files keep their owners.
     """
 
     title = "create the users and groups with the same ids"
     interruptible = False
 
     def __init__(
-        self, standby: Node, source: Node, *, may_renumber: bool = True, backup: str = ""
+        self,
+        standby: Node,
+        source: Node,
+        *,
+        may_renumber: bool = True,
+        backup: str = "",
+        spared: str = "",
     ) -> None:
         super().__init__(standby)
         self._source = source
         self._backup = backup
+        self._spared = spared or backup
         self._may_renumber = may_renumber
 
     def done(self) -> bool:
@@ -221,7 +229,7 @@ class CreateUsers(Step):
                 timeout=TIMEOUT,
                 uids=changes.uids,
                 gids=changes.gids,
-                spared=self._backup,
+                spared=self._spared,
             )
         if changes.commands:
             # Some releases of useradd refuse a name such as anna@example.org without this option.

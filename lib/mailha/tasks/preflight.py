@@ -12,11 +12,13 @@ from typing import Sequence
 import mailha
 from mailha.common import errors
 from mailha.node import libraries
+from mailha.node.machine import Machine
 from mailha.pair.node import Node, shell
 from mailha.pair.software import install_hint
-from mailha.services.contents import ISOLATED
+from mailha.services.contents import FILE, ISOLATED, RESTORED, SINGLE_FILE
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
+from mailha.site.survey import MAILBOX_PORTS
 from mailha.steps import configuration, corosync
 
 TOOLS = {
@@ -49,6 +51,14 @@ def own_python(node: Node) -> str:
     """Return the Python of mailha's virtual environment, or "" if it uses the distribution's."""
     python = node.attempt(shell(INTERPRETER)).stdout.strip().partition(" ")[0]
     return "" if libraries.is_system_python(python) else python
+
+
+def has_mail_server(machine: Machine) -> bool:
+    """Return True if this machine has a mail server, other than an isolated one of a restore."""
+    ports = {listener.port for listener in machine.sockets.listeners()}
+    if ports & MAILBOX_PORTS and not machine.files.exists(ISOLATED):
+        return True
+    return any(map(machine.files.exists, (RESTORED, SINGLE_FILE, FILE)))
 
 
 def require_not_isolated(nodes: Sequence[Node]) -> None:

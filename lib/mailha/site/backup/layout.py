@@ -37,6 +37,9 @@ DIRECTORY = "/var/backups/mailha/dumps"
 RESTORE_BAN = "mailha-restore"
 """The constraint that keeps the services stopped during a restore. It does not expire."""
 
+OF_RESTORE = (".mailha-restore", ".before-restore-", ".undone-restore-")
+"""The beginnings of the names of a restore's directories at the top of a disk."""
+
 CONFIGURATION = ("/etc", "/usr/local")
 
 QUERY_TIMEOUT = 30.0

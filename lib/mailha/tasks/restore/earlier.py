@@ -8,6 +8,7 @@ changes. What the pair has deleted meanwhile must not return on the day when the
 
 from __future__ import annotations
 
+import copy
 import os
 
 from mailha.pair.copying import COPY_TIMEOUT
@@ -22,9 +23,18 @@ def left_by(begun: RestoreRecord | None) -> EarlierSite:
     """Return what the restores of a spare have brought so far. begun: the last one."""
     if begun is None or begun.earlier is None:
         return EarlierSite()
-    own = [place.source for place in begun.places] if places.SET_ASIDE in begun.done else []
-    sources = sorted({*begun.earlier.sources, *own})
-    return EarlierSite(sources, list(begun.earlier.paths), list(begun.earlier.units))
+    site = copy.deepcopy(begun.earlier)
+    if places.SET_ASIDE in begun.done:
+        site.sources = sorted({*site.sources, *(place.source for place in begun.places)})
+        site.own = []
+    return site
+
+
+def add_entries(earlier: EarlierSite, entries: set[str]) -> set[str]:
+    """Note the backup's entries of a directory such as /home. Return all that the pair has had."""
+    earlier.own += sorted(filter(os.path.lexists, entries.difference(earlier.paths)))
+    earlier.paths = sorted(entries.union(earlier.paths))
+    return set(earlier.paths)
 
 
 def retire_units(restore: Restore, earlier: EarlierSite, site: Contents) -> None:
@@ -54,7 +64,7 @@ def reuse_data(restore: Restore, earlier: EarlierSite) -> None:
     """Move the earlier data to where the copy of the backup is made, which then updates them."""
     for number, place in enumerate(restore.record.places):
         if place.source in earlier.sources and os.path.isdir(place.source):
-            places.move_to_work(restore, number)
+            places.move_to_work(restore, number, earlier.own)
 
 
 def remove_empty_asides(restore: Restore) -> None:

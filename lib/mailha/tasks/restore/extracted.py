@@ -39,7 +39,7 @@ from mailha.tasks.description import Description
 
 AGAIN = "extract the whole backup again as root, into a new directory"
 
-WORK, BEFORE, UNDONE = ".mailha-restore", ".before-restore-", ".undone-restore-"
+WORK, BEFORE, UNDONE = layout.OF_RESTORE
 
 LOST_AND_FOUND = "lost+found"
 

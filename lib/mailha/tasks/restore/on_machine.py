@@ -23,13 +23,14 @@ from mailha.products.postfix import integrity
 from mailha.products.postfix.agent import DEFAULT_QUEUE, INSTANCE, PLAIN
 from mailha.services import contents
 from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE, Contents
-from mailha.site import observation, survey
+from mailha.site import observation
 from mailha.site.docker import engine
 from mailha.site.places import ALWAYS_MOVING, is_volume, is_within
 from mailha.steps import configuration, queue_mounts, skeleton, sudo_rules, units, users
 from mailha.steps.step import Step
 from mailha.sync import accounts
 from mailha.sync.account_files import administrators
+from mailha.tasks import preflight
 from mailha.tasks.restore import address, earlier, isolation, places, queues, record, software
 from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.record import Restore, RestoreRecord
@@ -88,11 +89,7 @@ class MachineRestore(Restore):
 
     def require_fresh(self) -> None:
         """Raise errors.Failed if this machine has a mail server of its own."""
-        ports = {listener.port for listener in self.machine.sockets.listeners()}
-        is_serving = ports & survey.MAILBOX_PORTS and not self.node.exists(contents.ISOLATED)
-        if is_serving or any(
-            map(self.node.exists, (RESTORED, contents.SINGLE_FILE, contents.FILE))
-        ):
+        if preflight.has_mail_server(self.machine):
             raise errors.Failed(
                 "this machine already has a mail server, and is not in a running pair",
                 remedy="restore on a freshly installed machine",
@@ -112,8 +109,7 @@ class MachineRestore(Restore):
         for path in ALWAYS_MOVING.intersection(points):  # the machine's own entries stay
             brought = {f"{path}/{name}" for name in saved.files.files.names(path)}
             if self.record.earlier:
-                brought.update(self.record.earlier.paths)
-                self.record.earlier.paths = sorted(brought)
+                brought = earlier.add_entries(self.record.earlier, brought)
             spared += {f"{path}/{name}" for name in self.machine.files.names(path)} - brought
         for path in filter(saved.has, sorted({*filter(places.has_data, points), *shared})):
             target = DEFAULT_QUEUE if path in shared else path
@@ -138,7 +134,9 @@ class MachineRestore(Restore):
         if not self.node.exists(RESTORED):
             title = "keep the site's services and jobs from running"
             steps.append(step("", title, lambda: self._hold(site)))
-        create = users.CreateUsers(self.node, self.node, backup=saved.directory)
+        # The copies on a spare share their files.
+        copies = os.path.dirname(saved.directory) if self.record.earlier else ""
+        create = users.CreateUsers(self.node, self.node, backup=saved.directory, spared=copies)
         steps += [
             step("accounts", create.title, create.apply),
             step("packages", "install the packages", lambda: self._install(saved)),

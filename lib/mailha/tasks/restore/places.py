@@ -135,15 +135,16 @@ def move_back(node: Node, record: RestoreRecord) -> None:
                 _move_contents(node, old, new, _relative(place))
 
 
-def move_to_work(restore: Restore, number: int) -> None:
-    """Move the contents of a place to its directory in WORK."""
+def move_to_work(restore: Restore, number: int, staying: Collection[str]) -> None:
+    """Move the contents of a place to its directory in WORK, apart from some paths."""
     place = restore.record.places[number]
+    spared = [path.removeprefix(place.path) for path in staying if is_within(path, [place.path])]
     with (
         work_directory(restore.record, place.disk) as work,
         opened(place.disk, place.inside) as old,
     ):
         os.makedirs(f"{work}/{number}", exist_ok=True)
-        _move_contents(restore.node, old, f"{work}/{number}", _relative(place))
+        _move_contents(restore.node, old, f"{work}/{number}", [*_relative(place), *spared])
 
 
 def _copy(restore: Restore, saved: ExtractedBackup) -> None:

@@ -73,11 +73,13 @@ class EarlierSite:
 
     sources: DataPlace.source of each place whose own data are set aside.
     paths: the configuration files, and the entries of directories such as /home.
+    own: those entries that are still the machine's own, and must be set aside.
     """
 
     sources: list[str] = field(default_factory=list)
     paths: list[str] = field(default_factory=list)
     units: list[str] = field(default_factory=list)
+    own: list[str] = field(default_factory=list)
 
 
 @dataclass
