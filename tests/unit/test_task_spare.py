@@ -13,11 +13,12 @@ import pytest
 from fake_pair import serving_pair
 
 from mailha.common import errors
+from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.site.spare import SpareContact, SpareSettings, SpareState
 from mailha.status import spares, topics
 from mailha.tasks import description
-from mailha.tasks.spare import copies, proof, sending
+from mailha.tasks.spare import copies, proof, receiving, sending
 
 needs_rsync = pytest.mark.skipif(not shutil.which("rsync"), reason="rsync is not installed")
 
@@ -27,21 +28,24 @@ SETTINGS = SpareSettings("carol", 22, 15, NOW - 10 * DAY)
 
 
 class Spare:
-    """The directory of a spare's copies. receive() does what the pair's rsync does."""
+    """The directory of a spare's copies. write() does what the pair's rsync does."""
 
     def __init__(self, root):
         self.machine, self.top, self.now = Machine(root), Path(root + copies.DIRECTORY), NOW
         self.machine.clock.wall = lambda: self.now
         self.mirror = self.top / "mirror"
 
-    def receive(self, files, paths=("/var/vmail",)):
+    def receive(self, files, **options):
         copies.open_mirror(self.machine)
+        self.write(files, **options)
+        copies.close_mirror(self.machine)
+
+    def write(self, files, paths=("/var/vmail",)):
         facts = {"format": 1, "node": "alice", "time": self.now, "paths": paths, "points": {}}
         for name, text in {**files, description.FILE[1:]: json.dumps(facts)}.items():
             (self.mirror / name).parent.mkdir(parents=True, exist_ok=True)
             (self.mirror / name).write_text(text)
         os.utime(self.mirror / description.FILE[1:], (self.now, self.now))
-        copies.close_mirror(self.machine)
 
     def store(self, files, needed=(), **options):
         self.receive(files, **options)
@@ -85,6 +89,41 @@ def test_copy_that_cannot_be_stored_is_still_served_from(spare, monkeypatch):
     copies.finish_for_good(spare.machine)
     older, newest = copies.finished(spare.machine)
     assert older == first.name and (spare.top / newest / "var/vmail/2").read_text() == "new"
+
+
+@needs_rsync
+def test_full_spare_reports_its_failure_and_recovers_when_the_pair_has_made_room(
+    spare, monkeypatch
+):
+    def transfer(files):
+        receiving.answer(spare.machine, receiving.BEGIN, "")
+        spare.write(files)
+        receiving.answer(spare.machine, receiving.FINISH, "")
+
+    for name in ("stop_receivers", "start_unit", "state"):
+        monkeypatch.setattr(receiving, name, lambda *arguments: None)
+    documents.write(spare.machine, receiving.PAIR, receiving.PairRecord(["192.0.2.200"]))
+    with monkeypatch.context() as full:
+        full.setattr(copies, "RSYNC", ["sh", "-c", "echo No space left >&2; exit 11", "sh"])
+        transfer({"var/vmail/1": "large"})
+        with pytest.raises(errors.Failed, match="No space left"):
+            transfer({"var/vmail/1": "still large"})
+    transfer({"var/vmail/1": "small"})
+    name = copies.finished(spare.machine)[-1]
+    assert (spare.top / name / "var/vmail/1").read_text() == "small"
+
+
+def test_later_pass_finds_a_message_that_was_appended_to_a_file(tmp_path):
+    storage, maildir = tmp_path / "anna/storage", tmp_path / "bert/cur"
+    for directory in (storage, maildir):
+        directory.mkdir(parents=True)
+        (directory / "m.1").touch()
+    since = max(path.stat().st_ctime for path in tmp_path.rglob("*")) + 0.002
+    while (storage / "m.1").stat().st_ctime <= since + 0.002:
+        (storage / "m.1").write_text("a message")
+    (maildir / "m.2").touch()
+    found = subprocess.check_output(sending.search_changes([tmp_path], since), text=True)
+    assert sorted(found.split("\0")[:-1]) == [f"{storage}/m.1", str(maildir)]
 
 
 @needs_rsync

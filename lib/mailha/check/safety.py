@@ -27,7 +27,8 @@ from mailha.node.machine import Machine
 from mailha.pair.paths import TESTED_DEVICES
 from mailha.products.catalog import mail_servers
 from mailha.services import managers
-from mailha.services.contents import ISOLATED
+from mailha.services.contents import FILE as SITE_FILE
+from mailha.services.contents import ISOLATED, RESTORED
 from mailha.site import monitor_pause, spare
 from mailha.site.replacement import unfinished_replacement
 from mailha.site.routed import read as read_routed
@@ -187,6 +188,11 @@ def no_cluster(machine: Machine, node: str) -> Finding:
                        f"{node} has no cluster, and 'mailha restore' has isolated its site",
                        "The site answers only at 127.0.0.1, sends nothing, and runs no job.",
                        f"if both nodes are lost for good: mailha {task} --pair-is-gone", node)
+    if machine.files.exists(RESTORED) and not machine.files.exists(SITE_FILE):
+        return Finding(catalog.NO_CLUSTER, CRITICAL,
+                       f"{node} is a restored single server, and has no cluster",
+                       "No machine can take over, and mailha does not probe the mail.",
+                       "run 'mailha setup' with a second machine", node)
     return Finding(catalog.NO_CLUSTER, CRITICAL, f"Pacemaker is not running on {node}",
                    "This node is not monitoring the mail service, and cannot take over.",
                    "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)

@@ -19,13 +19,14 @@ from mailha.pair import keys
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import local
 from mailha.pair.waiting import wait_until
+from mailha.products.counters import CLIENTS_NOTE
 from mailha.services.contents import RESTORED_SITE
 from mailha.site import history, properties, spare
 from mailha.site.spare import DEFAULT_INTERVAL, SpareSettings
 from mailha.status import spares
 from mailha.status.gather import View
 from mailha.status.parts import when
-from mailha.steps import units
+from mailha.steps import progress, units
 from mailha.tasks import arguments, joining, roles, task
 from mailha.tasks.spare import copies, plan, proof, receiving, sending, serving
 from mailha.tasks.spare.receiving import PairRecord
@@ -185,8 +186,9 @@ def _add(
     keys.remove_keys([local(machine), host])
     _copy(machine, terminal, link)
     terminal.line(f"{host.name}: install the packages, and restore the copy in isolation")
-    while (state := link.ask(receiving.STATE)).is_busy:
-        machine.clock.sleep(POLL_INTERVAL)
+    with progress.reported(terminal.line, lambda: ""):
+        while (state := link.ask(receiving.STATE)).is_busy:
+            machine.clock.sleep(POLL_INTERVAL)
     link.record(replace(link.last_contact(), state=state))
     _show(machine, terminal, link.settings)
     if state.proof_failure or not state.proved:
@@ -205,9 +207,10 @@ def _copy(machine: Machine, terminal: Terminal, link: sending.SpareLink) -> None
 
     terminal.line(f"{node.name}: send a copy to {link.settings.host}")
     try:
-        wait()
-        sending.start(machine)
-        wait()
+        with progress.reported(terminal.line, lambda: ""):
+            wait()
+            sending.start(machine)
+            wait()
     except KeyboardInterrupt:
         raise KeyboardInterrupt("The copy continues; 'mailha spare' shows its result.") from None
     contact = link.last_contact()
@@ -259,6 +262,8 @@ def _list_copies(machine: Machine, terminal: Terminal, pair: PairRecord) -> None
         proved = when(record.proved, now) if record.proved and name == record.proved_copy else ""
         rows.append([name, when(copies.made_at(machine, name), now), proved])
     terminal.table(rows)
+    if machine.files.is_locked(proof.LOCK):
+        terminal.say(f"A copy is being restored; 'journalctl -fu {proof.UNIT}' shows a proof.")
     if record.failure:
         terminal.warn(f"the last proof has failed: {record.failure}")
 
@@ -290,9 +295,18 @@ def _serve(
             f"This machine restores that copy, serves at {address}, sends the queued mail, and "
             "runs the site's jobs. It accepts no further copy. This cannot be undone."
         )
+        record = proof.read(machine)
+        if record.ignored:
+            terminal.say(f"As in the last proof, it ignores {errors.join_names(record.ignored)}.")
+        if record.failure:
+            older = f"; --from {record.proved_copy} has passed" if record.proved_copy else ""
+            terminal.warn(f"the last proof has failed: {record.failure}{older}")
+        elif not record.proved:
+            terminal.warn("this spare has never proved a copy")
+        terminal.say(CLIENTS_NOTE)
         if not task.confirm(terminal, options):
             return
-        serving.take_over(machine, name, address, options.ignore)
+        serving.take_over(machine, name, address, [*record.ignored, *options.ignore])
     terminal.say()
     terminal.say(f"Change these DNS records. Behind NAT, use the public address for {address}.")
     changes = serving.dns_changes(machine, pair, address)

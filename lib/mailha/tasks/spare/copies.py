@@ -84,6 +84,12 @@ def open_mirror(machine: Machine) -> None:
     machine.files.remove(MIRROR + description.FILE)
 
 
+def give_up_arrived(machine: Machine) -> None:
+    """Give the mirror back to the pair, although no finished copy was made from it."""
+    for name in arrived(machine):
+        _rename(machine, f"{MIRROR}-{name}", MIRROR)
+
+
 def close_mirror(machine: Machine) -> None:
     """Make the mirror a complete copy. Raises errors.Failed."""
     description.read(Machine(machine.root + MIRROR))

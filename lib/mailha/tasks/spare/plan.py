@@ -14,9 +14,8 @@ from mailha.node.machine import Machine
 from mailha.pair import keys
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node, local
-from mailha.services import contents
-from mailha.services.contents import ISOLATED, RESTORED, SINGLE_FILE, Contents
-from mailha.site import properties, spare, survey, watch_settings
+from mailha.services.contents import Contents
+from mailha.site import properties, spare, watch_settings
 from mailha.site.backup import layout
 from mailha.site.docker import engine
 from mailha.site.spare import STATE_DIRECTORY, SpareSettings
@@ -80,9 +79,7 @@ def describe(machine: Machine, view: View, host: Node, interval: int) -> Iterato
 def require_fresh(machine: Machine, addresses: list[str], system: str, used: int) -> None:
     """Raise errors.Failed unless this machine can be the spare. used: the size of the data."""
     node, pair, again = local(machine), receiving.read_pair(machine), "use a fresh machine"
-    ports = {listener.port for listener in machine.sockets.listeners()}
-    has_server = ports & survey.MAILBOX_PORTS and not node.exists(ISOLATED)
-    if has_server or any(map(node.exists, (RESTORED, SINGLE_FILE, contents.FILE))):
+    if preflight.has_mail_server(machine):
         raise errors.Failed("this machine already has a mail server", remedy=again)
     if "<primitive" in (node.read(f"{corosync.CIB}/cib.xml") or ""):
         raise errors.Failed("this machine is a node of a cluster", remedy=again)

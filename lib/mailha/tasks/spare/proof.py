@@ -36,7 +36,7 @@ class ProofRecord:
     begun, copy: when it began, and with which copy.
     failure: why the last proof that has ended has failed.
     proved, proved_copy: when a proof last succeeded, and with which copy.
-    ignored: the values of --ignore, which count for all later restores.
+    ignored: the values of --ignore, which the daily proofs and the takeover repeat.
     """
 
     begun: float = 0.0
@@ -82,7 +82,7 @@ def prove(machine: Machine, ignored: Sequence[str]) -> str:
                 remedy="run 'mailha spare --copy' on the active node",
             )
         record.begun, record.copy = machine.clock.wall(), names[-1]
-        record.ignored = sorted({*record.ignored, *ignored})
+        record.ignored = list(ignored)
         documents.write(machine, RECORD, record)
         try:
             restore(record.copy, record.ignored)

@@ -8,7 +8,7 @@ also start rsync's daemon, which can only write, and only inside the mirror.
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NoReturn
 
 from mailha.common import errors
@@ -21,6 +21,7 @@ from mailha.services.contents import RESTORED
 from mailha.site.spare import STATE_DIRECTORY, SpareState
 from mailha.steps import units
 from mailha.sync import peers
+from mailha.tasks import arguments
 from mailha.tasks.spare import copies, proof
 
 STATE, BEGIN, FINISH, LEAVE = "state", "begin", "finish", "leave"
@@ -62,11 +63,14 @@ class PairRecord:
 
     addresses: its floating addresses.
     caller, called: the address from which it last began a copy, and when.
+    is_full: True since a copy could not be stored. The pair then waits for that step, and so learns
+        of its failure.
     """
 
     addresses: list[str]
     caller: str = ""
     called: float | None = None
+    is_full: bool = False
 
 
 def read_pair(machine: Machine) -> PairRecord | None:
@@ -106,21 +110,38 @@ def answer(machine: Machine, request: str, caller: str) -> SpareState:
     elif request == STATE or is_serving(machine):
         pass
     elif request == BEGIN:
-        stop_receivers(machine)  # that of a node that has died may still be waiting
-        with copies.locked(machine):
-            _store(machine)
-            copies.open_mirror(machine)
-        documents.write(machine, PAIR, PairRecord(pair.addresses, caller, machine.clock.wall()))
+        _begin(machine, replace(pair, caller=caller, called=machine.clock.wall()))
     elif request == FINISH:
-        stop_receivers(machine)
-        with copies.locked(machine):
-            copies.close_mirror(machine)
-        start_unit(machine, STORE_UNIT, "--store")
+        _finish(machine, pair)
     elif request.startswith("rsync --server --daemon"):
         _become_rsync()
     else:
         raise errors.Failed("this key can only send copies")
     return state(machine)
+
+
+def _begin(machine: Machine, pair: PairRecord) -> None:
+    stop_receivers(machine)  # that of a node that has died may still be waiting
+    with copies.locked(machine):
+        try:
+            _store(machine)
+        except errors.Failed:
+            # Only a new transfer can tell a full spare that the pair has made room.
+            pair.is_full = True
+            documents.write(machine, PAIR, pair)
+            copies.give_up_arrived(machine)
+        copies.open_mirror(machine)
+    documents.write(machine, PAIR, pair)
+
+
+def _finish(machine: Machine, pair: PairRecord) -> None:
+    stop_receivers(machine)
+    with copies.locked(machine):
+        copies.close_mirror(machine)
+        if pair.is_full:
+            _store(machine)
+            documents.write(machine, PAIR, replace(pair, is_full=False))
+    start_unit(machine, STORE_UNIT, "--store")
 
 
 def state(machine: Machine) -> SpareState:
@@ -134,18 +155,19 @@ def store_and_prove(machine: Machine) -> None:
     """Finish the copy that has arrived, and start its proof if one is due."""
     with copies.locked(machine):
         _store(machine)
-    is_due = proof.read(machine).is_due(machine.clock.wall())
+    record = proof.read(machine)
+    is_due = record.is_due(machine.clock.wall())
     if is_due and not is_serving(machine) and not machine.files.is_locked(proof.LOCK):
-        start_unit(machine, proof.UNIT, "--prove")
+        start_unit(machine, proof.UNIT, "--prove", *arguments.ignore_options(record.ignored))
 
 
-def start_unit(machine: Machine, name: str, option: str) -> None:
+def start_unit(machine: Machine, name: str, *options: str) -> None:
     """Run `mailha spare` in the background, unless it is running. Raises errors.Failed."""
     node = local(machine)
     if not units.running(node, [name]):
         command = ["systemd-run", "--quiet", "--collect", f"--unit={name}", "--nice=10"]
-        command += ["--property=IOSchedulingPriority=7", f"--description=mailha spare {option}"]
-        node.run([*command, "/usr/sbin/mailha", "spare", option])
+        command += ["--property=IOSchedulingPriority=7", "--description=mailha spare"]
+        node.run([*command, "/usr/sbin/mailha", "spare", *options])
 
 
 def stop_receivers(machine: Machine) -> None:

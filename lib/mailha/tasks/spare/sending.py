@@ -2,8 +2,8 @@
 """Send a copy to the spare, from the active node.
 
 rsync misses a file that moves from a directory that it has not read yet to one that it has read.
-Messages do that all the time. So further passes send the directories that have changed meanwhile,
-and delete nothing. A message is then missing only if it has moved during each pass.
+Messages do that all the time. So further passes send what has changed meanwhile, and delete
+nothing. A message is then missing only if it has moved during each pass.
 
 The dumps follow the first pass. So a message that has left the queue for a database is in the dump,
 and the later passes bring the files to which the dump refers.
@@ -157,7 +157,14 @@ class SpareCopy(saving.Backup):
         plan = plan._replace(databases=databases, ban="", unit=CLEANUP_UNIT, directory=DUMPS)
         super().__init__(machine, plan, say)
         self._view, self._link = view, link
-        self._paths = [path for path in plan.described.paths if path != layout.DIRECTORY]
+        # No restore uses what another one has set aside, and it is as large as the site.
+        self._paths = []
+        for path in plan.described.paths:
+            if path != layout.DIRECTORY and not os.path.basename(path).startswith(
+                layout.OF_RESTORE
+            ):
+                self._paths.append(path)
+        plan.described.paths = [*self._paths, layout.DIRECTORY]
 
     def transfer(self) -> None:
         """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt."""
@@ -191,13 +198,12 @@ class SpareCopy(saving.Backup):
             documents.write(machine, MACHINE_FACTS, described)
 
     def _send_changes(self, since: float) -> None:
-        """Send the directories that have changed.
+        """Send the directories and files that have changed.
 
         They are selected by filters. As arguments, their parents could be links of a user by now.
         """
-        search = ["find", *self._paths, "-xdev", "-type", "d", "-newerct", f"@{since:.3f}"]
-        # find fails if a directory has vanished. Its parent has then changed.
-        found = self.capture([*search, "-print0", "-prune"], ENVIRONMENT).stdout
+        # find fails if a file has vanished. Its parent has then changed.
+        found = self.capture(search_changes(self._paths, since), ENVIRONMENT).stdout
         if changed := os.fsdecode(found).split("\0")[:-1]:
             self._rsync([*FILTER_OPTIONS, "--", *self._paths], rules=patterns(changed))
 
@@ -218,9 +224,17 @@ class SpareCopy(saving.Backup):
         return "no copy was made", "fix the cause"
 
 
-def patterns(directories: Iterable[str]) -> bytes:
-    """Return the patterns that lead rsync to some directories, and through all below them."""
-    tops = {re.sub(r"[*[\\]", "?", path) for path in directories}
+def search_changes(paths: Sequence[str], since: float) -> list[str]:
+    """Return the command that lists the topmost paths that have changed."""
+    changed = ["-newerct", f"@{since:.3f}", "-print0", "-prune"]
+    # Most files are there, and a Maildir's messages are never changed in place.
+    read_messages = ["-name", "cur", "-links", "2", "-prune"]
+    return ["find", *paths, "-xdev", *changed, "-o", *read_messages]
+
+
+def patterns(paths: Iterable[str]) -> bytes:
+    """Return the patterns that lead rsync to some paths, and through all below them."""
+    tops = {re.sub(r"[*[\\]", "?", path) for path in paths}
     rules = [f"{path}/" for path in set(ancestors(tops)) if path]
     rules += [f"{path}/***" for path in tops]
     return os.fsencode("\0".join(sorted(rules)))

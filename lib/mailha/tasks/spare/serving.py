@@ -68,7 +68,6 @@ def take_over(machine: Machine, name: str, address: str, ignored: Sequence[str])
             if not machine.files.exists(receiving.SERVING):
                 units.stop(node, [unit.UNIT])
             machine.files.write_atomic(receiving.SERVING, b"")
-        ignored = [*proof.read(machine).ignored, *ignored]
         proof.restore(name, ignored, "--pair-is-gone", f"--address={address}")
 
 
@@ -84,4 +83,4 @@ def dns_changes(machine: Machine, pair: PairRecord, address: str) -> Iterator[tu
         yield "AAAA", f"Delete each record that has {errors.join_names(old6)}."
     yield "MX", f"That of {listed} must name a host that now has {address}."
     yield "TXT", f"The SPF record of {listed} must permit {address}."
-    yield "PTR", f"Have your provider give {address} {name} as its name."
+    yield "PTR", f"Have your provider set that of {address} to the MTA's HELO name, {name}."
