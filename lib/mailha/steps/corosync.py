@@ -315,9 +315,14 @@ class ConfigureCorosync(Step):
         self.node.write(FILE, configuration)
 
 
+def has_resources(node: Node) -> bool:
+    """Return True if the CIB on a node's disk has a resource. Pacemaker need not be running."""
+    return "<primitive" in (node.read(f"{CIB}/cib.xml") or "")
+
+
 def require_no_resources(node: Node) -> None:
     """Raise errors.Failed if a node is in a cluster with resources."""
-    if "<primitive" in (node.read(f"{CIB}/cib.xml") or ""):
+    if has_resources(node):
         raise errors.Failed(
             f"{node.name} has resources from another cluster",
             remedy="if that is the mail cluster, start Pacemaker; otherwise add "

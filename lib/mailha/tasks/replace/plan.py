@@ -201,7 +201,7 @@ def require_fresh(view: View, site: Site, nodes: Sequence[Node], *, is_resumed: 
         )
     preflight.require_tools(nodes)
     preflight.require_not_isolated(nodes)
-    if not is_resumed and "<primitive" in (new.read(f"{corosync.CIB}/cib.xml") or ""):
+    if not is_resumed and corosync.has_resources(new):
         raise errors.Failed(
             f"{new.name} has a cluster configuration, so it is not freshly installed",
             remedy="if it is the old machine, run 'systemctl start corosync pacemaker' on it",

@@ -62,7 +62,7 @@ def _require_unmoved(host: Node) -> None:
     remedy = "'mailha setup' finishes the pair; 'mailha setup --undo' then goes back to one machine"
     if host.exists(COMMITTED):
         raise errors.Failed(f"on {host.name}: the mail has already moved", remedy=remedy)
-    if "<primitive" in (host.read(f"{corosync.CIB}/cib.xml") or ""):
+    if corosync.has_resources(host):
         raise errors.Failed(f"on {host.name}: the cluster has resources", remedy=remedy)
 
 

@@ -81,7 +81,7 @@ def require_fresh(machine: Machine, addresses: list[str], system: str, used: int
     node, pair, again = local(machine), receiving.read_pair(machine), "use a fresh machine"
     if preflight.has_mail_server(machine):
         raise errors.Failed("this machine already has a mail server", remedy=again)
-    if "<primitive" in (node.read(f"{corosync.CIB}/cib.xml") or ""):
+    if corosync.has_resources(node):
         raise errors.Failed("this machine is a node of a cluster", remedy=again)
     if pair and set(pair.addresses).isdisjoint(addresses):
         raise errors.Failed(
