@@ -139,7 +139,7 @@ test-agents:
 	if $(PYTHON) -c 'import pytest, sys; sys.exit(hasattr(pytest, "MonkeyPatch"))'; \
 	then echo "The tests are skipped: they need pytest 6.2 or later."; \
 	else PYTHONPATH=lib:lab:tests:packages $(PYTHON) -B -m pytest -q -p no:cacheprovider \
-	    -o addopts= -m 'not extended' \
+	    -o addopts= -m 'not all' \
 	    $(sort $(wildcard $(patsubst %,tests/unit/test_%*.py,*agent fencing_ services_))); fi
 
 format:

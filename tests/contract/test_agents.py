@@ -93,7 +93,7 @@ partition-default: /srv/cyrus/spool
 
 every_agent = pytest.mark.parametrize("agent", AGENTS)
 one_agent = pytest.mark.parametrize("agent", [
-    pytest.param(agent, marks=[] if agent == "kopano" else pytest.mark.release)
+    pytest.param(agent, marks=[] if agent == "kopano" else pytest.mark.weekly)
     for agent in AGENTS])
 
 
@@ -223,7 +223,7 @@ def test_crm_resource_accepts_valid_parameters(machine: Sandbox, agent: str) -> 
 
 @one_agent
 @pytest.mark.parametrize("value", [     # crm_resource drops one with a newline
-    "-x", pytest.param("two words'", marks=pytest.mark.release)])
+    "-x", pytest.param("two words'", marks=pytest.mark.weekly)])
 def test_crm_resource_reports_an_invalid_parameter(
         machine: Sandbox, agent: str, value: str) -> None:
     for name in VALUES[agent]:

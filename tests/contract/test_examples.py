@@ -92,13 +92,13 @@ LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
 """Examples with the same kinds of commands and faults as another one; only `weekly` runs them."""
 
 
-SLOW = [pytest.mark.release, pytest.mark.each_debian]
+SLOW = [pytest.mark.weekly, pytest.mark.each_debian]
 """The marks of a case that `tests/run all` leaves out, and that is no mere variant."""
 
 
 def variants(names, slow=()):
     """Return examples as parameters of a test, and leave some to `tests/run weekly`."""
-    return [pytest.param(name, marks=pytest.mark.release if name in LIKE_ANOTHER
+    return [pytest.param(name, marks=pytest.mark.weekly if name in LIKE_ANOTHER
                          else SLOW if name in slow else ())
             for name in names]
 
@@ -333,7 +333,7 @@ def test_unsuitable_storage_causes_a_failover(
 @pytest.mark.parametrize("example", variants(
     (name for name in EVERY if name != "manual-changeover"), slow=CLIENTS))
 @pytest.mark.parametrize("faults", [
-    pytest.param([], id="one"), pytest.param(["--double"], id="two", marks=pytest.mark.release)])
+    pytest.param([], id="one"), pytest.param(["--double"], id="two", marks=pytest.mark.weekly)])
 def test_faults_cause_no_lasting_outage_and_no_double_start(
         machine: Sandbox, loaded: Examples, example: str, faults: List[str]) -> None:
     """The cluster may wait only if it cannot fence a lost node, with three more exceptions.
@@ -361,7 +361,7 @@ def test_faults_cause_no_lasting_outage_and_no_double_start(
 
 
 @pytest.mark.parametrize("example, nodes", [
-    ("cyrus-buddies", RING[:2]), pytest.param("ring", RING, marks=pytest.mark.release)])
+    ("cyrus-buddies", RING[:2]), pytest.param("ring", RING, marks=pytest.mark.weekly)])
 def test_buddy_takes_over_without_failback(
         machine: Sandbox, loaded: Examples, example: str, nodes: Tuple[str, ...]) -> None:
     first = clusterplan.plan(machine, loaded[example])

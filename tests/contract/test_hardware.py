@@ -13,7 +13,7 @@ from test_why import LIMIT, POWER_INPUT_LOST, POWER_SUPPLY, REDFISH, as_hex, ins
 
 from twonode import bmc
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 READ = """
 import dataclasses, json, sys

@@ -15,7 +15,7 @@ from mailha.tasks.setup.steps import transfer
 from mailserver import recipe
 from twonode import layer
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 SITE_MOUNTS = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mounts {AGENTS}/site-mounts"
 

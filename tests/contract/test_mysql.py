@@ -10,7 +10,7 @@ import pytest
 from mailha.common import errors
 from mailha.site import survey
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(1800)]
 
 PREFIX = "/usr/local/mysql"
 

@@ -118,7 +118,7 @@ def test_deb_has_expected_files_and_modes(machine: BareSandbox, deb: str) -> Non
     assert [path for path in unexpected if not FORMAT_SPECIFIC.fullmatch(path)] == []
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_lintian_reports_no_error_or_warning(machine: BareSandbox, deb: str) -> None:
     result = shell(machine, f"lintian --fail-on error,warning --display-info {deb} "
                             f"/usr/src/mailha_{VERSION}_*.changes", check=False)
@@ -126,7 +126,7 @@ def test_lintian_reports_no_error_or_warning(machine: BareSandbox, deb: str) -> 
     assert complaints == [] and result.returncode == 0
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_rpmlint_reports_no_error_or_warning(machine, rpm):
     with machine_with_tools(RPMLINT) as linter:
         shutil.copytree(machine.path(os.path.dirname(rpm)), linter.path("/tmp/rpms"))
@@ -149,7 +149,7 @@ property stonith-enabled=false
 """
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_pacemaker_prove_works_without_mailha(machine: BareSandbox, deb: str,
                                               rpm: str) -> None:
     """The package is for any cluster, so it needs only Pacemaker's tools."""
@@ -173,7 +173,7 @@ def test_pacemaker_prove_works_without_mailha(machine: BareSandbox, deb: str,
         and "rsync" not in dependencies
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_cockpit_packages_have_page_and_no_web_server(machine: BareSandbox, deb: str,
                                                       rpm: str) -> None:
     """Debian's cockpit-ws enables its socket, and lets every user with a password log in."""
@@ -191,7 +191,7 @@ def test_cockpit_packages_have_page_and_no_web_server(machine: BareSandbox, deb:
     assert scripts.stdout.split() == ["./", "./control", "./md5sums"]
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_make_installs_and_removes_the_cockpit_page(machine: BareSandbox) -> None:
     before, after = shell(machine, f"""
         cd /usr/src/mailha-{VERSION}; make -s install-cockpit; ls /usr/share/cockpit/mailha
@@ -239,7 +239,7 @@ def test_rpm_uses_directory_macros(machine: BareSandbox) -> None:
     assert {"/usr/bin/fence_ipmi", "/usr/man/man8/fence_ipmi.8*"} <= set(files)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_rpm_builds_with_the_document_directory_of_suse(machine: BareSandbox, rpm: str) -> None:
     """The paths that messages and manual pages name must exist there too."""
     shell(machine, f"""
@@ -288,7 +288,7 @@ def test_package_scripts_do_not_control_services(machine: BareSandbox, deb: str,
     assert not re.search(r"systemctl|deb-systemd|invoke-rc|update-rc|crm |pcs ", scripts)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_rpm_upgrades_the_single_package_and_removes_nothing_in_use(machine, rpm) -> None:
     """Debian's rpm knows none of the dependencies, but it orders the packages all the same."""
     with machine_with_tools() as node:

@@ -25,7 +25,7 @@ def run_autopkgtest(machine, name):
     return shell(machine, f"AUTOPKGTEST_TMP=/tmp\n{script}").stdout
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_tool_works(machine):
     assert "[doubled]" in run_autopkgtest(machine, "tool")
 
@@ -65,7 +65,7 @@ def test_absent_command_names_its_package(machine, words):
     assert "is in the package mailha, which is not installed" in result.stderr
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_resource_agents_stay_on_a_pacemaker_remote_node(machine, tmp_path):
     base, debs = image.ensure(SUITE), tmp_path / "debs"
     layer.fetch(SUITE, ["pacemaker-remote"], base, tmp_path / "apt", debs, layer.aptsources.POCKETS)

@@ -83,7 +83,7 @@ mailha() {
 """
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_backup_counts_as_a_success_while_messages_arrive_and_leave(sh):
     [tar] = re.findall(r"(?m)^    (mailha backup -- .*)", (DOCS / "backup.md").read_text())
     for script in tar, documented("backup.md", "rsync -a"), documented("backup.md", "umask 027"):

@@ -18,7 +18,7 @@ from mailha.status.report import BackupPart, HardwarePart, Part, SparePart, Stat
 from twonode import image, layer
 from twonode.bare import BareSandbox
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
 PROMETHEUS = layer.Recipe("prometheus", ("prometheus", "prometheus-node-exporter"))

@@ -84,7 +84,7 @@ def test_prove_works_if_fips_forbids_md5(sandbox: Sandbox) -> None:
     (SOUND_PAIR.replace("failure-timeout=10min", ""), "away:refused",
      ["refused:db@bob", "power:alice"]),
     pytest.param(PAIR_WITH_BMCS, "hostage", ["power+bmc:bob", "crash:disk@alice"],
-                 marks=pytest.mark.release)],
+                 marks=pytest.mark.weekly)],
     ids=["a failed start that is never forgotten", "an idle node that cannot be fenced"])
 def test_double_finds_flaws_that_need_two_faults(sandbox: Sandbox, text: str, cause: str,
                                                  fault: List[str]
@@ -96,7 +96,7 @@ def test_double_finds_flaws_that_need_two_faults(sandbox: Sandbox, text: str, ca
     assert fault in faults and {len(sequence) for sequence in faults} == {2}
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_no_finding_if_no_node_can_run_all_colocated_resources(
         sandbox: Sandbox) -> None:
     """After both faults the guard can run only on alice, and only bob can promote the mirror."""
@@ -114,8 +114,8 @@ order first Mandatory: guard:start mirrors:promote
 
 @pytest.mark.parametrize("votes, expected", [
     ("", {"service quorum power:alice"}),
-    pytest.param("two_node: 1", SOUND, marks=pytest.mark.release),
-    pytest.param(DEVICE, SOUND, marks=pytest.mark.release)],
+    pytest.param("two_node: 1", SOUND, marks=pytest.mark.weekly),
+    pytest.param(DEVICE, SOUND, marks=pytest.mark.weekly)],
     ids=["nothing", "two_node", "a quorum device"])
 def test_votes_come_from_corosync_conf(sandbox: Sandbox, votes: str, expected: Set[str]) -> None:
     sandbox.path("/corosync.conf").write_text(COROSYNC.format(votes=votes))
@@ -123,7 +123,7 @@ def test_votes_come_from_corosync_conf(sandbox: Sandbox, votes: str, expected: S
 
 
 @pytest.mark.parametrize("node, decides, other", [
-    ("highest", "bob", "alice"), pytest.param("lowest", "alice", "bob", marks=pytest.mark.release)])
+    ("highest", "bob", "alice"), pytest.param("lowest", "alice", "bob", marks=pytest.mark.weekly)])
 def test_only_the_tie_breaker_runs_alone(sandbox: Sandbox, node: str, decides: str, other: str
                                          ) -> None:
     sandbox.path("/corosync.conf").write_text(COROSYNC.format(
@@ -155,7 +155,7 @@ def test_options_are_checked_before_the_configuration(
     assert result.returncode == 3 and words in result.stderr
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_a_remedy_may_exceed_the_limit_of_resources(sandbox: Sandbox) -> None:
     """Regression: after the whole simulation, 100 resources were refused as 101."""
     text = PAIR_WITH_BMCS + "".join(f"pcs resource create p{number} Dummy --disabled\n"
@@ -167,7 +167,7 @@ def test_a_remedy_may_exceed_the_limit_of_resources(sandbox: Sandbox) -> None:
     ("ocf:mailha:dovecot", ['run "mailha takeover"', 'is dead, run "mailha takeover"'],
      "--confirm"),
     pytest.param("pgsql", ["stonith_admin --confirm", "cancel_wait_for_all"], "mailha takeover",
-                 marks=pytest.mark.release)])
+                 marks=pytest.mark.weekly)])
 def test_takeover_is_advised_only_for_a_mail_pair(sandbox: Sandbox, agent: str, named: List[str],
                                                   absent: str) -> None:
     report = " ".join(read(sandbox, PAIR_WITH_BMCS.replace("pgsql", agent), code=1).split())
@@ -183,7 +183,7 @@ def test_two_devices_for_one_bmc_are_not_safe(sandbox: Sandbox) -> None:
 @pytest.mark.parametrize("text, remedy", [
     (SOUND_PAIR.replace("fence_apc", "fence_compute"), "a fence device for each node that really"),
     pytest.param(SOUND_PAIR + "pcs property set fencing-enabled=false\n",
-                 "working fencing: fencing-enabled=true", marks=pytest.mark.release)])
+                 "working fencing: fencing-enabled=true", marks=pytest.mark.weekly)])
 def test_stonith_enabled_is_not_advised_where_it_changes_nothing(
         sandbox: Sandbox, text: str, remedy: str) -> None:
     report = read(sandbox, text, code=1)

@@ -14,7 +14,7 @@ from proving import (ADDRESS, DATABASE, DEFAULTS, GUEST, NODES, PING, REMOTE, ST
 
 from twonode.sandbox import Sandbox
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 STRIP_OF_THREE = STRIP.replace("bob:2", "bob:2;carol:3")
 SBD = "primitive sbd stonith:external/sbd params pcmk_delay_max=15\n"

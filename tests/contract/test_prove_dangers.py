@@ -190,7 +190,7 @@ def test_remote_nodes_can_fail_and_assumptions_are_listed(sandbox: Sandbox) -> N
     assert "the ticket town is granted" in document["assumed"]
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("nodes, text, expected", [
     *((NODES, text, set(expected)) for text, *expected in DANGERS.values()),
     *((THREE, text, set(expected)) for text, *expected in DANGERS_OF_THREE.values())],

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from proving import BMCS, DATABASE, DEFAULTS, LIMIT, NODES, found, prove
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 WATCHDOG = NODES + DATABASE + DEFAULTS.replace(
     "property", "property stonith-watchdog-timeout=20s no-quorum-policy=suicide")

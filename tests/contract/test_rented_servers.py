@@ -41,7 +41,7 @@ ip route add {other.address} dev {INTERFACE} src {host.address}""")
     assert str(link) == f"the route between {alice.address} and {bob.address}"
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_example_succeeds_if_the_address_is_already_there(machines):
     alice, manual = machines.alice, (CHECKOUT / "docs/rented.md").read_text()
     example = re.findall(r"```sh\n(.*?)```", manual, re.DOTALL)[1]

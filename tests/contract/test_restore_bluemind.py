@@ -61,7 +61,7 @@ def test_files_of_a_stopped_database_get_a_gap_unless_cyrus_counts(bluemind, ver
     assert numbers(bluemind)[0] // MIN_UID_GAP == gaps
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_numbers_that_cannot_be_raised_are_reported(bluemind):
     bluemind.sh("installed 5.1.0; sql 'ALTER TABLE t_mailbox_replica ADD CHECK (last_uid < 9)'")
     assert "--ignore bm-postgresql" in bluemind.sh(

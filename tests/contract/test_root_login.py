@@ -25,7 +25,7 @@ def log_out(machines):
 
 
 @pytest.mark.parametrize(
-    "source", ["environment", pytest.param("ssh_config", marks=pytest.mark.release)]
+    "source", ["environment", pytest.param("ssh_config", marks=pytest.mark.weekly)]
 )
 def test_agent_with_many_keys_does_not_lock_mailha_out(machines, monkeypatch, source):
     alice, bob = machines.alice, machines.nodes[1]
@@ -48,7 +48,7 @@ def test_agent_with_many_keys_does_not_lock_mailha_out(machines, monkeypatch, so
         bob.run(["hostname"])
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_lines_of_the_manual_admit_root_only_from_the_nodes(machines):
     lines = re.search(r"Match Address .*\n.*\n", (CHECKOUT / "docs/setup.md").read_text())[0]
     machines.bob.write("/root/sshd_config", f"PermitRootLogin no\n{lines}")
@@ -57,7 +57,7 @@ def test_lines_of_the_manual_admit_root_only_from_the_nodes(machines):
         assert ("permitrootlogin no\n" in settings) == is_refused
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 class TestShells:
     @pytest.fixture
     def machine_layers(self):

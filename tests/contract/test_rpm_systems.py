@@ -10,7 +10,7 @@ from mailha.common import errors
 from mailha.steps import packages, rpm
 from twonode import layer
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 TOOLS = layer.Recipe("dnf", ("dnf", "zypper", "createrepo-c", "gpg", "gpg-agent"))
 

@@ -11,7 +11,7 @@ from mailha.node import labels, selinux
 from mailha.services import contents
 from twonode import layer
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 TOOLS = layer.Recipe("selinux", ("policycoreutils-python-utils", "selinux-policy-default"))
 

@@ -36,10 +36,10 @@ DISKS = pytest.mark.parametrize("mirror", ["", drbd.NAME], ids=["shared", "drbd"
 
 
 def sites(*default):
-    """Return a mark for every mail server and kind of disk. Only `release` runs all of them."""
+    """Return a mark for every mail server and kind of disk. Only `weekly` runs all of them."""
     return pytest.mark.parametrize("server, mirror", [
         pytest.param(server, mirror, id=f"{server}-{mirror and 'drbd' or 'shared'}",
-                     marks=[] if (server, mirror) in default else pytest.mark.release)
+                     marks=[] if (server, mirror) in default else pytest.mark.weekly)
         for server in sample_sites.SERVERS for mirror in ("", drbd.NAME)])
 
 
@@ -294,7 +294,7 @@ def test_a_backup_stops_only_the_services_of_a_pair(machine, server, mirror):
     require_ban_to_stop_only_services(machine, loaded(machine, server, mirror))
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("example", ["kopano-drbd", *(
     f"{server}-shared-storage" for server in ("bluemind", "cyrus", "dovecot", "kopano"))])
 def test_a_backup_stops_only_the_services_of_an_example(machine, example):
@@ -314,7 +314,7 @@ def serving(machine, server, mirror):
     return sample_sites.site(server, mirror), running(machine, loaded(machine, server, mirror))
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @PAIRS
 def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
     site, cib = serving(machine, server, mirror)
@@ -329,7 +329,7 @@ def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
     assert {site.address.name} <= touched <= started_after(before, site.address.name)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @PAIRS
 def test_ipv6_address_follows_and_never_restarts_the_mail_server(machine, server, mirror):
     site, cib = serving(machine, server, mirror)

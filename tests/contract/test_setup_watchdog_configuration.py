@@ -19,7 +19,7 @@ from test_setup_configuration import loaded, machine, on_file, patched  # noqa: 
 
 # ruff: noqa: F811 (the fixture is a parameter)
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 
 def configuration(text):

@@ -10,7 +10,7 @@ from mailha.products import programs
 from mailha.steps import local_mail
 from twonode import layer
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 
 @pytest.fixture(scope="module")

@@ -69,14 +69,14 @@ os.fork() or signal.pause()" >/dev/null 2>&1""")
 
 
 @pytest.mark.parametrize("name", ["iptables", *(
-    pytest.param(name, marks=pytest.mark.release)
+    pytest.param(name, marks=pytest.mark.weekly)
     for name in ("mixed", "legacy", "ufw", "firewalld"))])
 def test_closed_ports_are_found_with_any_firewall(machines, pair, name):
     machines.alice.sh(FIREWALLS[name])
     assert ports.exposed(pair) == {pair.standby: {"143": [], "4190": [OFFICE]}}
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_backup_keeps_the_ipv6_clients_of_a_closed_port(machines):
     office6, address6 = "2001:db8:7::/48", "2001:db8:1::100"
     machines.alice.sh(f"ip address add 2001:db8:1::11/64 dev {INTERFACE} nodad")

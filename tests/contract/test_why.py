@@ -67,7 +67,7 @@ def test_the_true_cause_is_named(sandbox: Sandbox, case: str, kind: str, text: s
     assert (kind, text) in {(cause["kind"], cause["text"]) for cause in causes}
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_sbd_reset_and_watchdog_wait_are_explained(sandbox: Sandbox) -> None:
     report = run_why(sandbox, "watchdog", "--all").stdout
     assert "because bob or its Corosync stalled" in report

@@ -15,7 +15,7 @@ from agent_node import Node
 from calling import Answer
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 MANAGERS = ["systemd", "direct"]
 FEW = "server dagent ical"

@@ -10,7 +10,7 @@ import pytest
 from agent_node import KOPANO_IP, Node
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 MANAGERS = ["systemd", "direct"]
 

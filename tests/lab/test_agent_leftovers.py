@@ -78,7 +78,7 @@ def test_stale_sockets_and_upgrade_lock_are_removed(node: Node) -> None:
 
 
 @pytest.mark.parametrize("manager", [
-    "systemd", pytest.param("direct", marks=pytest.mark.release)])
+    "systemd", pytest.param("direct", marks=pytest.mark.weekly)])
 def test_missing_run_directory_is_created_for_kopano(node: Node, manager: str) -> None:
     node.sh(f"rm -r {RUN}")
     node.started(manager=manager, services="server")

@@ -23,7 +23,7 @@ def state(node: Node, service: str) -> str:
 
 # 8.4 knows server_bind only, 8.7 the new keys only; 9 stays in the foreground; 10 has no pid files.
 @pytest.mark.parametrize("version", ["11.0.2", *(
-    pytest.param(release, marks=pytest.mark.release) for release in ("8.4.5", "8.6.9", "9.1.0"))])
+    pytest.param(release, marks=pytest.mark.weekly) for release in ("8.4.5", "8.6.9", "9.1.0"))])
 def test_each_release_starts_serves_and_stops(node: Node, version: str) -> None:
     addresses = layout.Addresses(KOPANO_IP, MYSQL_IP, provision.MYSQL_PASSWORD)
     listen_keys = Release(version).has_listen_key("dagent")

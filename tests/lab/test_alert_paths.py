@@ -11,7 +11,7 @@ from mailserver.sites import FOR_TOWN, TOWN
 from waiting import wait_for
 from whole_sites import power_cut, sh, site, subjects, succeeds, wait_for_pair, wait_for_site
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 ANNA = "anna@town.example"
 

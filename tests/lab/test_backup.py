@@ -21,7 +21,7 @@ from restoring import MANUAL
 from waiting import wait_for
 from whole_sites import sh, site, succeeds, wait_for_pair, wait_for_site, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 ANNA, BERT = "anna@office.example", "bert@office.example"
 

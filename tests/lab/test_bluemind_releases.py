@@ -16,7 +16,7 @@ from waiting import wait_for
 from bluemind.layout import USERS
 from bluemind.releases import SYSV, TARGET, UNITS
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 CORE, CYRUS, TIKA = "bm-core.service", "bm-cyrus-imapd.service", "bm-tika.service"
 SOME = f"{CORE} {TIKA} postfix@-.service"

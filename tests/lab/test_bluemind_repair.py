@@ -12,7 +12,7 @@ from journeys import back_up, repeat_until_success, succeed
 from twonode import package
 from whole_sites import check, sh, wait_for_pair, words
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 RELEASE_1_1 = "34698dcf"
 QUEUES = "/var/cache/bm-core"

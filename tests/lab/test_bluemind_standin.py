@@ -15,7 +15,7 @@ from waiting import wait_for
 
 from bluemind.layout import DATA
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.tools
 
 
 @pytest.fixture

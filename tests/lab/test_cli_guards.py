@@ -15,7 +15,7 @@ from twonode.enter import CommandFailed
 from twonode.lab import Lab, LabError
 from twonode.sandbox import Sandbox
 
-pytestmark = [pytest.mark.each_debian, pytest.mark.release]
+pytestmark = [pytest.mark.each_debian, pytest.mark.weekly]
 
 SERVER, GATEWAY, CONTROL = "kopano-server.service", "kopano-gateway.service", "control.service"
 UNIT = "[Service]\nExecStart={}\nRestart=on-failure\n[Install]\nWantedBy=multi-user.target\n"

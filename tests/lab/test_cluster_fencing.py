@@ -77,7 +77,7 @@ def test_broken_fencing_blocks_starts_but_stops_nothing(cluster: ServingCluster)
     assert is_untouched(cluster, "bob")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("is_power_cut", [False, True])
 def test_manual_failover_follows_manual_node(cluster: ServingCluster, is_power_cut: bool) -> None:
     before, after = "bob", "alice"

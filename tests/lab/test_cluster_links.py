@@ -10,7 +10,7 @@ import pytest
 from serving_cluster import ServingCluster
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_loss_of_one_link_changes_nothing(cluster: ServingCluster) -> None:
     node = cluster.active
     standby = cluster.other(node)
@@ -66,7 +66,7 @@ def test_failover_if_lan_of_active_node_fails(cluster: ServingCluster) -> None:
     assert cluster.fenced() == []
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_isolated_node_is_fenced_and_fences_no_node(cluster: ServingCluster) -> None:
     """The BMCs are in one of Corosync's networks, as the examples recommend."""
     node = cluster.active

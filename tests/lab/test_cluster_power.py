@@ -65,7 +65,7 @@ def test_recent_messages_survive_power_loss(cluster: ServingCluster) -> None:
     assert f"{cluster.active} fenced {node}" in output, output
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_boot_without_cluster_starts_no_enabled_unit(cluster: ServingCluster) -> None:
     node = cluster.active
     survivor = cluster.other(node)
@@ -102,7 +102,7 @@ def test_boot_without_cluster_starts_no_enabled_unit(cluster: ServingCluster) ->
     cluster.all_run(on=survivor)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_loss_of_node_and_bmc_needs_manual_confirmation(cluster: ServingCluster) -> None:
     node = cluster.active
     survivor = cluster.other(node)

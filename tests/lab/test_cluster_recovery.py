@@ -58,7 +58,7 @@ def test_independent_service_is_restarted_alone(cluster: ServingCluster) -> None
     assert cluster.fail_count("kopano_services", node) == 0
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_night_runbook_shows_and_clears_failure(cluster: ServingCluster) -> None:
     node, since = cluster.active, time.time()
     cluster.kill(node, "kopano-server")
@@ -77,7 +77,7 @@ def test_night_runbook_shows_and_clears_failure(cluster: ServingCluster) -> None
     assert "kopano_services: migration-threshold" not in after_cleanup
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_database_recovery_restarts_kopano_once(cluster: ServingCluster) -> None:
     node, database = cluster.active, cluster.place_of("mysqld")
     since = time.time()
@@ -91,7 +91,7 @@ def test_database_recovery_restarts_kopano_once(cluster: ServingCluster) -> None
     assert cluster.fail_count("kopano_services", node) == 0
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_kopano_is_degraded_until_database_returns(cluster: ServingCluster) -> None:
     node, database = cluster.active, cluster.place_of("mysqld")
     # The cluster stops monitoring the database, so only Kopano notices its failure.

@@ -37,7 +37,7 @@ def test_shell_in_the_queue_does_not_get_the_node_fenced(cluster: ServingCluster
     assert "keeps an unmounted disk open" in cluster.journal(before)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_switchover_works_in_manually_built_cluster(cluster: ServingCluster) -> None:
     after = cluster.other(cluster.active)
     cluster.run_runbook("maintenance.move", on=after, switchover="switchover --yes")
@@ -46,7 +46,7 @@ def test_switchover_works_in_manually_built_cluster(cluster: ServingCluster) -> 
     assert cluster.happenings("failed", "found", "fenced") == []
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_switchover_does_not_wait_for_gateway_clients(cluster: ServingCluster) -> None:
     """The gateway disconnects its clients at once, and would then wait 10 s for no reason."""
     node = cluster.active
@@ -55,7 +55,7 @@ def test_switchover_does_not_wait_for_gateway_clients(cluster: ServingCluster) -
     assert "gateway did not stop in time; sending SIGKILL" in cluster.journal(node)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_kopano_can_be_moved_away_from_its_database(cluster: ServingCluster) -> None:
     database = cluster.place_of("mysqld")
     cluster.bring_to(database)
@@ -68,7 +68,7 @@ def test_kopano_can_be_moved_away_from_its_database(cluster: ServingCluster) -> 
     assert cluster.happenings("failed", "found", "fenced") == []
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_crm_resource_restart_restarts_kopano_in_place(cluster: ServingCluster) -> None:
     node = cluster.active
     before = cluster.processes(node)

@@ -45,7 +45,7 @@ def test_maintenance_mode_disturbs_no_service(cluster: ServingCluster) -> None:
     assert cluster.refused() == []
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_mail_survives_crash_of_pacemaker_execd(cluster: ServingCluster) -> None:
     # Pacemaker's controller daemon exits with the executor. A DC on the other node may treat that
     # as a lost node and fence it, so the test makes the DC the active node. The other node can
@@ -66,7 +66,7 @@ def test_mail_survives_crash_of_pacemaker_execd(cluster: ServingCluster) -> None
     assert cluster.refused(since) == []
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_stray_spooler_on_standby_is_harmless(cluster: ServingCluster) -> None:
     node = cluster.active
     standby = cluster.other(node)

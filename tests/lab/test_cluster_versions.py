@@ -8,7 +8,7 @@ import pytest
 from serving_cluster import SET_ASIDE, ServingCluster
 from whole_sites import tar_succeeded, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 BACKUP = "/var/backups/restore"
 """The location of the backup in the runbook."""

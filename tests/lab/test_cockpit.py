@@ -27,7 +27,7 @@ from mailha.flow.result import Outcome
 from mailha.site import watch_settings
 from mailha.status import report as model
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/monitoring.md"
 

@@ -22,7 +22,7 @@ from twonode.lab import Lab
 from twonode.plan import BMC_USER, Plan
 from waiting import wait_for
 
-pytestmark = [pytest.mark.each_debian, pytest.mark.release]
+pytestmark = [pytest.mark.each_debian, pytest.mark.weekly]
 
 AGENT = "/usr/lib/ocf/resource.d/mailha/config-sync"
 UNIT = "mailha-sync@sync.service"

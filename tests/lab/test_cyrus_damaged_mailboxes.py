@@ -85,7 +85,7 @@ for user in sys.argv[1:]:
 """
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_every_mailbox_opens_after_each_power_cut(image, mail_layer, tmp_path):
     """Six senders deliver to 20 users all the time. About one cut in ten damages a mailbox."""
     users = [f"user{number}" for number in range(20)]

@@ -20,6 +20,8 @@ from failover.mail import Smtp
 from failover.products.cyrus import PASSWORD, USERS, Cyrus
 from waiting import wait_for
 
+pytestmark = pytest.mark.weekly
+
 ACCOUNT = f"{USERS[0]}@example.com"
 
 

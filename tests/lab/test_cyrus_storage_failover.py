@@ -25,7 +25,7 @@ from twonode.lab import Lab
 from twonode.plan import BMC_USER
 from waiting import wait_for
 
-pytestmark = [pytest.mark.each_debian, pytest.mark.release]
+pytestmark = [pytest.mark.each_debian, pytest.mark.weekly]
 
 SPOOL = "/var/spool/cyrus"
 MAIL = f"{SPOOL}/data/mail"

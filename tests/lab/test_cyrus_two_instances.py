@@ -24,7 +24,7 @@ from twonode.lab import LabError
 
 from conftest import SUITE, keep
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 AGENT = "/usr/lib/ocf/resource.d/mailha/cyrus"
 ONE, TWO = SERVERS

@@ -12,7 +12,7 @@ from newer_packages import add_repository, postinst, publish, starts
 from waiting import wait_for
 from whole_sites import power_cut, sh, site, subjects, succeeds, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 USER = "anna@shop.example"
 

@@ -19,7 +19,7 @@ from twonode.bare import BareSandbox
 from twonode.lab import Lab
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.tools
 
 DEMO = Path(__file__).resolve().parents[2] / "lab/demo"
 

@@ -26,7 +26,7 @@ from restoring import DIRECTORY, extract, lose_everything, save
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 
 @pytest.fixture(scope="module")
@@ -49,6 +49,7 @@ def wait_for_status(lab, node, text):
     wait_for(f"'{text}' in the status", lambda: text in words(task(lab, node, "status")))
 
 
+@pytest.mark.release
 def test_setup_asks_for_a_test_mailbox_and_moves_a_project_in_roots_home(lab, traffic):
     mailbox = [["address of the test mailbox", PROBE], ["IMAP password", PASSWORD]]
     result = answer(lab, *mailbox, STEPWISE, ["^restart bob", "n"], ["^restart alice", "n"])
@@ -77,6 +78,7 @@ def test_ban_and_full_postfix_are_named(lab, traffic):
     sh(lab, node, limit.format("-"))
 
 
+@pytest.mark.release
 def test_hung_container_is_named_and_restarted(lab, traffic):
     node = healthy(lab)
     wait_for("the first banner", lambda: has_answered(lab, node))
@@ -146,6 +148,7 @@ def archive(lab, traffic):
     return save(lab, healthy(lab), "--stop")
 
 
+@pytest.mark.release
 def test_restore_neither_drops_queued_mail_nor_sends_old_mail_again(lab, traffic, archive):
     node = healthy(lab)
     queue_only(lab, node, "new")
@@ -157,6 +160,7 @@ def test_restore_neither_drops_queued_mail_nor_sends_old_mail_again(lab, traffic
     save(lab, node, "--stop")
 
 
+@pytest.mark.release
 def test_restore_on_a_fresh_machine_isolates_the_containers(lab, archive):
     lose_everything(lab)
     disk = "/dev/san-docker"
@@ -169,6 +173,7 @@ def test_restore_on_a_fresh_machine_isolates_the_containers(lab, archive):
         lab.connect(ALICE, 143, 3)
 
 
+@pytest.mark.release
 def test_restored_containers_send_their_queue_from_the_floating_address(lab, traffic):
     with contextlib.closing(ForeignServer(lab)) as relay:
         succeed(lab, "alice", "restore", "--pair-is-gone", "--yes")

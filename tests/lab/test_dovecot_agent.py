@@ -243,7 +243,7 @@ def test_closed_listener_that_is_still_configured_is_a_failure(node):
     assert answer.code == 1 and "not listening on *:143" in answer.reason, answer
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_postfix_starts_without_port_25_and_reports_bad_setting(node):
     def call(action, **options):
         return node.call(action, agent="postfix", queue_dir=f"{DIRECTORY}/queue", **options)
@@ -291,7 +291,7 @@ def test_too_many_clients_do_not_restart_dovecot(node):
         wait_for("the new limit", lambda: node.call("monitor", level=10).code == 0)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_limit_behind_the_login_is_named(node):
     node.configure("service imap {\n  process_limit = 2\n}")
     assert node.call("start").code == 0
@@ -300,7 +300,7 @@ def test_limit_behind_the_login_is_named(node):
                  in node.call("monitor", level=10).reason)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("rule", ["dport 143 prohibit", "sport 143 blackhole"])
 def test_ban_of_the_monitor_does_not_restart_dovecot(node, rule):
     """Routing rules reject the connection or drop its reply, because this node has no firewall."""
@@ -335,7 +335,7 @@ def test_hung_dovecot_is_recovered(node, program):
     assert [answer.code for answer in answers] == [190, 1], answers
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_stopped_auth_process_is_recovered_at_once(node):
     assert node.call("start").code == 0
     node.sh("pkill -STOP -x auth")
@@ -352,7 +352,7 @@ def postfix(node):
     node.sh("mailha guards off postfix; cp -a /root/postfix /etc; systemctl restart postfix")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("settings, cause", [
     ("-F smtp/inet/process_limit=2", "service smtp has reached maxproc (2, from master.cf)"),
     ("smtpd_client_connection_count_limit=2 smtpd_client_event_limit_exceptions=", "421")])
@@ -395,7 +395,7 @@ def test_server_without_free_descriptors_is_full(node):
         assert_degraded(node, "limit of open files (50)", timeout=30)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_hung_milter_does_not_restart_postfix(postfix):
     postfix.sh("postconf smtpd_milters=inet:localhost:8891")
     with postfix.running(HUNG_MILTER):

@@ -11,7 +11,7 @@ from bare_machines import let_in, log_in, machines, message_arrives, set_up_unat
 from dovecot_site import IS_24, PASSWORD
 from mailserver.recipe import DOVECOT
 
-pytestmark = [pytest.mark.release,
+pytestmark = [pytest.mark.weekly,
               pytest.mark.skipif(IS_24, reason="Dovecot 2.4 has no replicator")]
 
 USER = "anna@town.example"

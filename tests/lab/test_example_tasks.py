@@ -28,7 +28,7 @@ from twonode.layer import Recipe
 from waiting import wait_for
 from whole_sites import sh, words
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(1800)]
 
 ACCOUNTS = {
     "kopano": (KOPANO_USERS[0].login, KOPANO_USERS[0].password),

@@ -27,7 +27,7 @@ from twonode.chassislog import IDRAC, IPMI, POWER
 from twonode.lab import Lab
 from twonode.plan import BMC_PASSWORD, BMC_USER
 
-pytestmark = [pytest.mark.each_debian, pytest.mark.release]
+pytestmark = [pytest.mark.each_debian, pytest.mark.weekly]
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
@@ -186,7 +186,7 @@ def topology(lab: Lab) -> str:
 
 
 @pytest.mark.parametrize("agent", [
-    "fence_ipmi", pytest.param("fence_racadm", marks=pytest.mark.release)])
+    "fence_ipmi", pytest.param("fence_racadm", marks=pytest.mark.weekly)])
 def test_stonith_admin_lists_describes_and_validates_agent(lab: Lab, agent: str) -> None:
     assert agent in crm(lab, "stonith_admin", "--list-installed")
     described = crm(lab, "stonith_admin", "--metadata", "--agent", agent)
@@ -209,7 +209,7 @@ def test_stonith_admin_lists_describes_and_validates_agent(lab: Lab, agent: str)
     assert verdict(*good, "method=fly") != 0
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("agent", AGENTS)
 def test_pcs_creates_a_device_that_works(empty: Lab, agent: str) -> None:
     crm(empty, "pcs", "stonith", "create", "made_by_pcs", agent,
@@ -222,7 +222,7 @@ def test_pcs_creates_a_device_that_works(empty: Lab, agent: str) -> None:
     assert "unheard_of" not in crm(empty, "cibadmin", "--query")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_device_without_node_or_list_matches_any_target(empty: Lab) -> None:
     """With `node`, the device's status check applies to that node only."""
     load(empty, "\n".join([device(empty, "peer", "fence_ipmilan", "bob"),
@@ -271,6 +271,8 @@ def test_reboot_affects_only_the_target(empty: Lab) -> None:
     assert_one_reboot(empty, "alice", "bob", begin)
 
 
+@pytest.mark.release
+@pytest.mark.each_debian
 def test_second_level_fences_if_ipmi_is_unresponsive(empty: Lab) -> None:
     load(empty, topology(empty))
     wait_for("all devices", lambda: len(started(empty)) == 4)
@@ -338,6 +340,8 @@ def fingerprint(lab: Lab, node: str) -> str:
     return match[1]
 
 
+@pytest.mark.release
+@pytest.mark.each_debian
 def test_redfish_fences_and_ipmi_is_the_fallback(
         empty: Lab, redfish: Dict[str, "subprocess.Popen[bytes]"]) -> None:
     text = (EXAMPLES / "fencing/redfish.crm").read_text().replace(

@@ -21,7 +21,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "unit"))
 
 from configurations import DATA, FENCER  # noqa: E402
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 QUERY = ["cibadmin", "--query", "--local", "--scope", "configuration"]
 GUARD = "/usr/lib/ocf/resource.d/mailha/fencing-guard"

@@ -75,7 +75,7 @@ def set_manual_node(lab: Lab, node: str) -> None:
         "--parameter-value", node)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_manual_failover_from_refusal_to_other_node(lab: Lab) -> None:
     # manual_node is not set, so no node may start.
     wait_for("both refusals", lambda: len(refusals(lab)) == 2)

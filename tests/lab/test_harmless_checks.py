@@ -18,7 +18,7 @@ from mailserver.recipe import GUARDED_DOVECOT
 from twonode import layer
 from twonode.bare import BareSandbox
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 STANDBY, STANDBY6 = "192.0.2.2", "2001:db8:1::2"
 PORTS = (25, 110, 143, 465, 587, 993, 995, 4190)

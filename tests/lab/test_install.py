@@ -15,7 +15,7 @@ from pip_install import ALL_START, INSTALL, PIP, VENV, install
 from twonode import package
 from whole_sites import sh, succeeds, wait_for_pair
 
-pytestmark = pytest.mark.release     # test_journey_bluemind installs the wheel
+pytestmark = pytest.mark.weekly     # test_journey_bluemind installs the wheel
 
 USER = "anna@town.example"
 

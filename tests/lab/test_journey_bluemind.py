@@ -75,7 +75,7 @@ def test_switchover_returns_to_the_fenced_node_while_pacemaker_is_throttled(lab,
     switch_over(lab, traffic, caller)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_switchover_away_from_the_fenced_node_is_not_called_a_failover(lab, traffic):
     def last_failover():
         sh(lab, healthy(lab), "systemctl start mailha-watch")

@@ -104,7 +104,7 @@ def test_failover_sends_alerts(remote_server):
     assert len(subjects) <= 5, subjects
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_failed_logins_send_an_alert(lab, remote_server):
     lab.execute("bob", ["systemctl", "mask", "--runtime", "--now", "saslauthd"], timeout=60)
     wait_for("the alert", lambda: "cyrus_imapd on bob is degraded" in str(remote_server.subjects()))
@@ -140,7 +140,7 @@ def test_certbot_runs_only_on_active_node(lab):
     assert renewed == ["bob"]
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_switchover_drill_fences_no_node(lab):
     healthy(lab)
     assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
@@ -159,7 +159,7 @@ def findings_in_status(lab, node):
             if finding["level"] != "note"}
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_config_sync_heals_after_roots_password_is_renewed(lab):
     node = healthy(lab)
     standby = other(lab, node)
@@ -190,7 +190,7 @@ def test_users_and_system_groups_follow_the_active_node(lab):
                  == expected)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
     """The next stage finds the pair healthy, and switches over to the repaired node."""
     node = active(lab)
@@ -210,7 +210,7 @@ def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
     sh(lab, node, "crm_resource --wait")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
     node = active(lab)
     standby = other(lab, node)
@@ -226,7 +226,7 @@ def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
     sh(lab, standby, findings_in_status(lab, node)["groups-differ"]["remedy"])
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_remedy_makes_cyrus_present_a_renewed_certificate(lab):
     def remedies():
         report = json.loads(task(lab, node, "status", "--probe", "--json").stdout)
@@ -251,7 +251,7 @@ def test_switchover_moves_cyrus_and_its_storage(lab, traffic):
     assert task(lab, node, "storage").returncode == 1
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_mail_is_not_reported_as_down_just_after_a_cleanup(lab):
     node = healthy(lab)
     status = sh(lab, node, f"crm_resource --refresh --force -r {RESOURCE}; mailha status || :")

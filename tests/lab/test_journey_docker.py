@@ -45,7 +45,7 @@ def set_live_restore(lab, node, value):
     wait_for("the reload", lambda: f"Live Restore Enabled: {value}" in sh(lab, node, "docker info"))
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_live_restore_is_refused_before_any_change(lab):
     set_live_restore(lab, "alice", "true")
     assert "remove 'live-restore' from /etc/docker/daemon.json" in set_up(lab)
@@ -86,6 +86,7 @@ def test_power_cut_leaves_a_new_image_and_the_mailboxes_usable(lab, traffic):
     assert log_in(lab, ANNA, PASSWORD).select("INBOX")[0] == "OK"
 
 
+@pytest.mark.weekly
 def test_failed_update_script_keeps_the_monitors_paused_until_one_succeeds(lab, traffic):
     assert healthy(lab) == "bob" and not has_containers(lab, "alice")
     down = f"cd {CLUB_DIRECTORY}; docker-compose down; exit 7"
@@ -99,6 +100,7 @@ def test_failed_update_script_keeps_the_monitors_paused_until_one_succeeds(lab, 
     assert source_of_outgoing_mail(lab, "bob") == ADDRESS
 
 
+@pytest.mark.weekly
 def test_journal_does_not_store_the_arguments_of_a_script(lab):
     journal = sh(lab, "bob", "journalctl --sync; journalctl -t mailha-task -o verbose")
     assert "sh has exited with 7" in journal and "docker-compose down" not in journal
@@ -113,7 +115,7 @@ def test_ipv6_client_cannot_pass_through_dockers_proxy(lab):
     assert reply_to_relaying(lab) == RELAY_DENIED
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_stopped_container_is_named_and_restarted_alone(lab, traffic):
     node = healthy(lab)
     started = "docker inspect --format '{{.State.StartedAt}}' club-dovecot"
@@ -125,7 +127,7 @@ def test_stopped_container_is_named_and_restarted_alone(lab, traffic):
     assert sh(lab, node, started) == before
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_all_containers_run_again_after_a_crash_of_docker(lab, traffic):
     pid = "docker inspect --format '{{.State.Pid}}' club-redis || echo 0"
     before = sh(lab, "bob", f"{pid}; pkill -KILL -x dockerd")
@@ -145,7 +147,7 @@ def test_switchover_ends_containers_that_outlive_docker(lab, traffic):
     traffic.flows("after the switchover")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_backup_needs_stopped_containers(lab, traffic):
     program = ["--", "sh", "-c", '! pgrep -x redis-server && find "$@" -name dump.rdb', "-"]
     refused = task(lab, "alice", "backup", *program)
@@ -154,7 +156,7 @@ def test_backup_needs_stopped_containers(lab, traffic):
     traffic.flows("after the backup")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_undo_leaves_one_server_that_sends_from_the_same_address(lab, traffic):
     assert "Docker is running on alice alone" in succeed(lab, "alice", "setup", "--undo", "--yes")
     traffic.flows("without the cluster")

@@ -168,7 +168,7 @@ def test_sync_keeps_a_file_that_it_overwrites_on_the_standby(lab, node):
     assert re.search(r"\d", succeed(lab, standby, "sync", "accept-generation"))
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_dry_run_and_answer_no_change_nothing(lab, node):
     assert "[open]" in task(lab, node, "switchover", "--dry-run").stdout
     assert task(lab, node, "switchover", answer="n\n").returncode == 1
@@ -176,7 +176,7 @@ def test_dry_run_and_answer_no_change_nothing(lab, node):
     assert task(lab, node, "switchover", node, "--yes").returncode == 0 and active(lab) == node
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_mail_returns_after_a_start_that_bars_all_nodes(lab, node, traffic):
     """IPaddr2 exits with 6 if its interface was renamed. The next stage shows the remedy works."""
     standby = other(lab, node)
@@ -215,6 +215,7 @@ def test_maintenance_survives_reboot_and_refuses_last_node(lab, node, traffic):
     assert active(lab) == survivor and not succeeds(lab, survivor, "crm_mon -1 | grep standby")
 
 
+@pytest.mark.weekly
 def test_backup_contains_mail_and_dumps(lab, node, traffic):
     before = sh(lab, node, MAIL)
     names = back_up(lab, node)
@@ -237,7 +238,7 @@ def test_backup_contains_mail_and_dumps(lab, node, traffic):
     traffic.flows("after the backup")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_new_service_is_reported_and_added_without_restart(lab, node, traffic):
     standby = other(lab, node)
     sh(lab, node, f"{INSTALL} memcached; mkdir /var/lib/counter; "
@@ -364,7 +365,7 @@ def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     assert mebibytes(lab, standby) == before + 160
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node, repository):
     """The fencing of an earlier stage suspends the grace period; test_update counts the alerts."""
     before, started = boots(lab), starts(lab)
@@ -379,7 +380,7 @@ def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node,
     require_finished(lab)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node, repository):
     started = starts(lab)
     publish(lab, "ssl-cert", script=postinst("doveadm reload"))

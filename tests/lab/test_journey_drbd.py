@@ -9,14 +9,14 @@ import pytest
 
 import dead_disks
 import runbooks
-from bare_machines import drill, wait_for_end_of_fencing
+from bare_machines import install_again, wait_for_end_of_fencing
 from dovecot_site import PASSWORD
 from drbd_pair import (USER, VOLUME, file_system, set_up, shows, single_server,
                        slow_down_operations, volumes)
 from journeys import messages_to, reboot_active_node, succeed, switch_over
 from ledger import book
 from mailha.cluster.drbd_handler import FENCING_TIMEOUT, POWERED_OFF
-from mirrored import active, other, task, wait_for_both_copies
+from mirrored import active, other, replace, task, wait_for_both_copies
 from newer_packages import add_repository, boots, finish, packages, publish
 from whole_sites import sh, succeeds, words
 
@@ -87,11 +87,6 @@ def test_maintenance_ends_with_both_copies(lab, node, traffic):
     assert f"{node} can take over" in words(task(lab, wait_for_both_copies(lab), "status"))
 
 
-def test_drill_loses_no_message(lab, node, traffic):
-    drill(lab, "bert@town.example", PASSWORD, node=other(lab, node))
-    assert active(lab) == other(lab, node)
-
-
 def test_grow_adds_a_size_on_both_nodes_while_mail_runs(lab, node, traffic):
     sizes, before = volumes(lab), file_system(lab, node)
     result = task(lab, other(lab, node), "grow", "+32M", "--yes")
@@ -101,8 +96,14 @@ def test_grow_adds_a_size_on_both_nodes_while_mail_runs(lab, node, traffic):
     assert wait_for_both_copies(lab) == node
 
 
-def test_standby_takes_over_after_a_power_cut(lab, node, traffic):
-    traffic.cut_power(lab, node)
+def test_mail_waits_for_the_newest_copy_after_a_power_cut(lab, node, traffic):
+    lab.cut(node, "interconnect")
+    shows(lab, node, "cibadmin --query --scope constraints", "drbd-newest")
+    traffic.flows("on one copy")
+    lab.poweroff(node)
+    traffic.flows("after the power cut")
+    assert active(lab) == node
+    lab.heal(node, "interconnect")
 
 
 def test_clean_reboot_stops_the_cluster_first(lab, node):
@@ -162,11 +163,26 @@ def test_split_brain_after_a_power_cut_loses_no_message(lab, node, traffic):
     runbooks.run(lab, node, "remove", MANUAL)
 
 
-@pytest.mark.parametrize("stage", [
-    dead_disks.replace_disk_of_standby, dead_disks.replace_disk_of_active_node,
-    dead_disks.replace_disk_after_reboot, dead_disks.replace_disk_by_hand])
+@pytest.mark.parametrize(
+    "stage", [dead_disks.replace_disk_of_standby, dead_disks.replace_disk_of_active_node])
 def test_dead_disk_is_replaced(lab, traffic, stage):
     stage(lab, traffic)
+
+
+def test_replaced_node_gets_full_copy_and_takes_over_after_a_power_cut(lab, node, traffic):
+    new, secret = other(lab, node), f"grep shared-secret {dead_disks.RESOURCE}"
+    before = sh(lab, node, secret), sh(lab, node, "systemctl show --property=MainPID dovecot")
+    lab.shutdown(new)
+    install_again(lab, new)
+    # Its disk for DRBD still has the old copy.
+    refused = replace(lab, node, new, answer="yes\n")
+    assert refused.returncode == 1 and f"{VOLUME} on {new} holds" in words(refused)
+    result = replace(lab, node, new, answer=f"{VOLUME}\n")
+    assert result.returncode == 0 and "DRBD: both copies are up to date" in result.stdout
+    assert sh(lab, new, secret) == sh(lab, node, secret) != before[0]
+    assert sh(lab, node, "systemctl show --property=MainPID dovecot") == before[1]
+    wait_for_both_copies(lab)
+    traffic.cut_power(lab, node)
 
 
 def test_update_reboots_both_nodes(lab, node, traffic):

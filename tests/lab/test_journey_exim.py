@@ -104,7 +104,7 @@ def test_shell_in_home_does_not_block_switchover(lab):
     assert lab.online("alice") == {"alice", "bob"}
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_command_of_the_manual_adds_dirsync_to_an_older_pair(lab):
     def has_dirsync():
         sh(lab, "alice", "crm_resource --wait")

@@ -187,6 +187,7 @@ def test_backup_contains_a_dump_of_the_database(lab):
     assert USERS[1].email in sh(lab, node, "tar -xOf /root/backup.tar --wildcards '*/dumps/*.sql'")
 
 
+@pytest.mark.weekly
 def test_status_reports_that_only_strangers_are_refused(lab):
     node, user = active(lab), USERS[0]
     for name in lab.plan.nodes:

@@ -137,7 +137,7 @@ def set_move_timeout(lab, seconds):
     sh(lab, "alice", "crm_resource --wait")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_switchover_goes_back_if_the_provider_is_dead(lab, traffic, provider):
     set_move_timeout(lab, 10)
     begin, node = time.time(), healthy(lab)
@@ -151,7 +151,7 @@ def test_switchover_goes_back_if_the_provider_is_dead(lab, traffic, provider):
     assert not succeeds(lab, standby, "pgrep -x curl")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_dead_provider_is_critical_and_fences_no_node(lab, traffic, provider):
     begin, node = time.time(), active(lab)
     standby, servers = other(lab, node), sh(lab, node, SERVERS)
@@ -196,7 +196,7 @@ def postpone_recurring_monitor(lab, node, device):
     wait_for("the first monitor", lambda: succeeds(lab, node, f"cibadmin -Q --xpath '{result}'"))
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_frozen_node_is_reset_by_its_watchdog(lab, traffic):
     begin, node = time.time(), active(lab)
     standby, device = other(lab, node), f"fence_{node}"
@@ -228,7 +228,7 @@ def test_witness_votes_for_the_active_node_in_a_split(lab, traffic):
     assert active(lab) == node and not mounted(lab, begin)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_watchdog_is_disabled_while_witness_is_down(lab, traffic):
     begin, node = time.time(), healthy(lab)
     lab.poweroff(WITNESS)
@@ -274,7 +274,7 @@ def run_regular_switchover(lab, node):
     return task(lab, node, "schedule")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_regular_switchover_returns_from_a_node_where_no_mail_flows(lab, traffic):
     node = healthy(lab)
     standby = other(lab, node)

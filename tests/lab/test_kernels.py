@@ -20,7 +20,7 @@ from mirrored import LONG_TIMEOUT, MIN_MESSAGES, active, disable_throttling, wai
 from twonode.kernels import Kernels
 from waiting import wait_for
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(7200)]
 
 USER, PASSWORD = "anna", "s3cret"
 

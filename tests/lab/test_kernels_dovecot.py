@@ -8,20 +8,20 @@ from __future__ import annotations
 
 import pytest
 
+import dead_disks
 import dovecot_site
 import runbooks
-from bare_machines import ADDRESS, booted, install_again
+from bare_machines import ADDRESS, booted
 from drbd_pair import USER, VOLUME, file_system, set_up, shows, single_server, volumes
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
-from mirrored import LONG_TIMEOUT, Traffic, active, other, replace, task, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, Traffic, active, other, task, wait_for_both_copies
 from waiting import wait_for
 from whole_sites import check, sh, words
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(7200)]
 
 MANUAL = "mailha-drbd.8"
-RESOURCE = "/etc/drbd.d/mail.res"
 DISK = "disk=$(drbdadm sh-ll-dev mail)\n"
 
 FAIL = DISK + """dmsetup table $disk >/run/table
@@ -186,18 +186,7 @@ def test_takeover_after_blackout_needs_accept_data_loss(lab, traffic):
     assert wait_for_both_copies(lab) == standby
 
 
-def test_replaced_node_gets_full_copy_and_takes_over(lab, traffic):
-    node = active(lab)
-    new, secret = other(lab, node), f"grep shared-secret {RESOURCE}"
-    before = sh(lab, node, secret), sh(lab, node, "systemctl show --property=MainPID dovecot")
-    lab.shutdown(new)
-    install_again(lab, new)
-    # Its disk for DRBD still has the old copy.
-    refused = replace(lab, node, new, answer="yes\n")
-    assert refused.returncode == 1 and f"/dev/data/mailha on {new} holds" in words(refused)
-    result = replace(lab, node, new, answer="/dev/data/mailha\n")
-    assert result.returncode == 0 and "DRBD: both copies are up to date" in result.stdout
-    assert sh(lab, new, secret) == sh(lab, node, secret) != before[0]
-    assert sh(lab, node, "systemctl show --property=MainPID dovecot") == before[1]
-    wait_for_both_copies(lab)
-    traffic.cut_power(lab, node)
+@pytest.mark.parametrize(
+    "stage", [dead_disks.replace_disk_after_reboot, dead_disks.replace_disk_by_hand])
+def test_dead_disk_is_replaced(lab, traffic, stage):
+    stage(lab, traffic)

@@ -24,7 +24,7 @@ from twonode.kernels import Kernels
 from twonode.plan import INTERCONNECT
 from waiting import wait_for
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(7200)]
 
 # "Set it up by hand" in docs/drbd.md. The disks are new, so the first synchronisation is skipped.
 # Corosync gets the timeouts for virtual machines.

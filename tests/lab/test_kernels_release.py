@@ -14,7 +14,7 @@ from mirrored import wait_for_both_copies
 from twonode.kernels import PREPARATION
 from whole_sites import sh
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(7200)]
 
 # On these machines, each package adds several seconds to the upgrade.
 SLIM = """

@@ -20,7 +20,7 @@ from san_faults import ride_out_outage
 from waiting import wait_for
 from whole_sites import sh, words
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 SLOW_COROSYNC = """sed -i -e 's/ token: .*/ token: 10000/' \
     -e 's/ knet_ping_timeout: .*/ knet_ping_timeout: 1666/' /etc/corosync/corosync.conf

@@ -19,7 +19,7 @@ from twonode import evidence
 from twonode.plan import LAN, MANAGEMENT
 from whole_sites import sh
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 VARYING = re.compile(r"LVM-\w+|sd[a-z]|(?<=[a-z/:])\d{1,3}\b")
 """The volume's UUID, and the names and numbers that depend on the order of the logins."""

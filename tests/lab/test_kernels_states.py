@@ -16,7 +16,7 @@ from twonode import evidence
 from twonode.kernels import Kernels
 from whole_sites import sh
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 VARYING = re.compile(
     r"(?<=[a-z]:)[\d.]+"  # counters

@@ -12,7 +12,7 @@ from bare_machines import set_up_unattended
 from kopano.provision import USERS
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 
 @pytest.fixture(scope="module")

@@ -26,7 +26,7 @@ from kopano_faults import refuse
 from mailserver.recipe import POSTFIX
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 NODES = EXAMPLES / "kopano-shared-storage/nodes"
 MAIN_CF = """

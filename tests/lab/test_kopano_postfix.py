@@ -89,7 +89,7 @@ def test_accepted_mail_is_delivered_when_kopano_is_back(node: Machine) -> None:
     assert "status=bounced" not in log(node)
 
 
-@pytest.mark.parametrize("awaited", ["new@test", pytest.param("0@test", marks=pytest.mark.release)])
+@pytest.mark.parametrize("awaited", ["new@test", pytest.param("0@test", marks=pytest.mark.weekly)])
 def test_delivery_resumes_promptly_after_kopano_outage(node: Machine, awaited: str) -> None:
     """With Postfix's defaults, a few refused connections delay all mail for five minutes."""
     start_postfix(node)

@@ -14,7 +14,7 @@ from kopano_faults import COUNT_DEAD_THREADS, refuse
 from standin_machine import Machine
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.tools
 
 
 @pytest.fixture(scope="module")

@@ -20,7 +20,7 @@ from twonode import cgroup, launcher, linux, package, plan
 from twonode.enter import CommandFailed
 from twonode.lab import Lab, LabError
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.tools
 
 MakeLab = Callable[..., Lab]
 

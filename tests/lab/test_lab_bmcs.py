@@ -17,7 +17,7 @@ from waiting import wait_for
 from twonode import idracaccess, launcher
 from twonode.lab import Lab, LabError
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.tools
 
 IPMI_LIMIT = 20.0
 """Seconds that ipmitool may need to give up on a BMC that does not respond."""

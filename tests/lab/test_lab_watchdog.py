@@ -12,7 +12,7 @@ from waiting import wait_for
 
 from mailserver.sites import FOR_WITNESSED_TOWN, INSTALL
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.tools
 
 ARM = """
 import fcntl, os, struct, sys

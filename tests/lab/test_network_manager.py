@@ -16,7 +16,7 @@ from twonode.plan import LAN, NETWORKS, OUTSIDE_NUMBER
 from waiting import wait_for
 from whole_sites import check, sh, site, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 ANNA = "anna@shop.example"
 

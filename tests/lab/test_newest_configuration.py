@@ -24,7 +24,7 @@ from whole_sites import (
     words,
 )
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 RELEASE_1_1 = "34698dcf"
 
@@ -91,6 +91,7 @@ def wait_for_sender(lab, node):
     wait_for("the sender", lambda: succeeds(lab, node, "mailha sync status | grep -c ' sends '"))
 
 
+@pytest.mark.release
 def test_node_that_was_off_accepts_mail_for_a_new_user(lab):
     lab.shutdown("alice")
     wait_for_sender(lab, "bob")
@@ -104,6 +105,7 @@ def test_node_that_was_off_accepts_mail_for_a_new_user(lab):
     assert not old_configuration(lab, "alice")
 
 
+@pytest.mark.release
 def test_advice_leads_to_the_files_of_a_node_that_returns_late(lab):
     newer = active(lab)
     older = other(lab, newer)

@@ -10,7 +10,7 @@ from twonode.package import CHECKOUT
 from waiting import wait_for
 from whole_sites import sh, succeeds
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 PAGE = (CHECKOUT / "docs/validation-library.md").read_text()
 EXAMPLE, INSTALL, _ = re.findall(r"^```\w+\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
@@ -23,6 +23,7 @@ crm_resource --wait"""
 ASK = "ldapwhoami -x -H ldap://127.0.0.1"
 
 
+@pytest.mark.release
 def test_cluster_starts_recovers_and_stops_the_daemon(make_lab):
     lab = make_lab(layers=(DATABASES,))
     for node in lab.plan.nodes:

@@ -209,7 +209,7 @@ os.chown = lambda *arguments, **options: (chown(*arguments, **options), os._exit
 """
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("next_node", ["the same", "the first"])
 def test_an_interrupted_adoption_is_finished_by_the_next_start(node, next_node):
     def owners():
@@ -241,7 +241,7 @@ mkdir -p {SHARED}/etc; ln -s /etc/hosts {SHARED}/etc/hosts
 SERVICE = "unshare --mount --propagation slave sh -c 'echo $$; exec sleep 600 >/dev/null 2>&1' &"
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("propagation", ["rshared", "rprivate"])
 def test_mounts_below_the_queue_stay_visible_and_the_disk_can_move(node, propagation):
     node.sh(f"mount --make-{propagation} /\n{MOUNTS}")
@@ -258,7 +258,7 @@ def test_mounts_below_the_queue_stay_visible_and_the_disk_can_move(node, propaga
         assert "/srv/mail" not in node.sh(f"cat /proc/{pid}/mountinfo")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_mounts_that_a_killed_start_has_left_are_removed(node):
     node.sh(f"mount --make-rprivate /\n{MOUNTS}")
     before = node.mounts()
@@ -269,7 +269,7 @@ def test_mounts_that_a_killed_start_has_left_are_removed(node):
     assert node.mounts() == before
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_a_mount_whose_source_was_replaced_does_not_fail_the_start(node):
     node.sh(f"{MOUNTS}\nrm /run/hosts; mkdir /run/gone {LOCAL}/gone; "
             f"mount --bind /run/gone {LOCAL}/gone; rmdir /run/gone")
@@ -280,7 +280,7 @@ def test_a_mount_whose_source_was_replaced_does_not_fail_the_start(node):
     assert node.mounts() == before
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_mount_added_on_active_node_survives_stop(node):
     node.mount()
     node.sh(f"mkdir -p /run/late {LOCAL}/run/late; touch /run/late/mux\n"
@@ -289,7 +289,7 @@ def test_mount_added_on_active_node_survives_stop(node):
     node.sh(f"ls {LOCAL}/run/late/mux; umount /srv/mail")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_the_stop_leaves_the_administrators_file_system_mounted(node):
     node.sh(f"mkdir {SHARED} /srv/mail/other; mount --bind /srv/mail/other {LOCAL}")
     before = node.mounts()
@@ -297,7 +297,7 @@ def test_the_stop_leaves_the_administrators_file_system_mounted(node):
     assert node.mounts() == before
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_the_stop_unmounts_the_queue_of_a_disk_that_was_unmounted_first(node):
     node.mount()
     node.sh("umount --lazy /srv/mail")
@@ -316,7 +316,7 @@ NO_25 = "postconf -MX smtp/inet\n"
 PROXY = "smtpd_upstream_proxy_protocol=haproxy"
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("script, checked", [
     ("", "smtp 25"),
     (POSTSCREEN, "smtp 25"),
@@ -358,7 +358,7 @@ threading.Thread(target=serve, args=[socket.create_server(("127.0.0.9", 25))]).s
 """Serves one SMTP session in place of the active node."""
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_mail_that_waits_on_the_standby_is_reported_until_the_remedy(node):
     def run(code):
         return node.python("from mailha.check.local_mail import collect\n"

@@ -9,7 +9,7 @@ from mailha.products import programs
 from twonode.bare import BareSandbox
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 MAIN_CF = """\
 compatibility_level = 3.6

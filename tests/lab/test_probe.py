@@ -53,7 +53,7 @@ def submission(setting):
 
 
 def variant(*values, id):
-    return pytest.param(*values, id=id, marks=pytest.mark.release)
+    return pytest.param(*values, id=id, marks=pytest.mark.weekly)
 
 
 def failures(result):
@@ -162,7 +162,7 @@ def test_users_who_can_no_longer_send_are_a_warning(site, setting, kind):
     assert failures(site.probe(by_hand=True)) == [(kind, "warning")]
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_refused_password_is_not_tried_at_the_submission_ports(site):
     assert failures(site.probe(password="wrong")) == [("login", "warning")]
     assert "SASL" not in site.log()

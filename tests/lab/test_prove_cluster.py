@@ -23,7 +23,7 @@ from twonode.enter import CommandFailed
 from twonode.lab import Lab, LabError
 from twonode.plan import BMC_USER
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 LIMIT = 240.0
 

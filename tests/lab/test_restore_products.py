@@ -23,7 +23,7 @@ from kopano import provision
 from mailha.products.counters import MIN_GAP, MIN_UID_GAP
 from mailserver.sites import FOR_CYRUS, INSTALL
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 CYRUS = f"""
 {INSTALL} {" ".join(FOR_CYRUS.packages)}

@@ -18,7 +18,7 @@ from twonode import layer
 from twonode.layer import Recipe
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 SITE = Recipe("site", (*MAIL.packages, "rspamd", "opendkim", "opendkim-tools", "apache2",
                        "libapache2-mod-php", "roundcube-core", "roundcube-sqlite3"),

@@ -10,7 +10,7 @@ from cyrus_site import has_old_mail, message_arrives, single_server
 from mailha.steps.state import BEGUN, STOPPED
 from waiting import wait_for
 
-pytestmark = [pytest.mark.each_debian, pytest.mark.release]
+pytestmark = [pytest.mark.each_debian, pytest.mark.weekly]
 
 SLOW = f"""\
 #!/bin/sh
@@ -46,14 +46,14 @@ def test_disk_with_data_is_not_formatted(lab):
                 timeout=60)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_wrong_password_is_reported_and_asked_again(lab):
     result = answer(lab, ["password", "wrong"], STEPWISE, ["restart bob", INTERRUPT])
     assert "has another password for user 'operator'" in result.stdout
     assert "Each machine can reach the fencing device of the other machine" in result.stdout
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_undo_before_migration_removes_the_cluster(lab):
     answer(lab, STEPWISE, ["restart alice", "n"], ["restart bob", "n"],
            ["move the mail", INTERRUPT])
@@ -69,7 +69,7 @@ def test_undo_before_migration_removes_the_cluster(lab):
     let_in(lab)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_swapped_bmc_addresses_are_detected(lab):
     alice, bob = map(lab.plan.bmc_address, lab.plan.nodes)
     answer_until_restart(lab, ["addresses of the BMCs", f"{bob} {alice}"])
@@ -96,7 +96,7 @@ def require_single_server(lab, configuration, subject):
     message_arrives(lab, subject, address)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 @pytest.mark.parametrize("moment", STEP)
 def test_ctrl_c_rolls_back_the_migration(ready, moment):
     before = ready.execute("alice", CONFIGURATION, timeout=60).stdout
@@ -107,7 +107,7 @@ def test_ctrl_c_rolls_back_the_migration(ready, moment):
     require_single_server(ready, before, f"interrupted-{moment}")
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_failed_copy_is_rolled_back(ready):
     before = ready.execute("alice", CONFIGURATION, timeout=60).stdout
     # More files than the disk has inodes, but few bytes.

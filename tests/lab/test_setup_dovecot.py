@@ -10,7 +10,7 @@ from bare_machines import drill, let_in, log_in, machines, message_arrives, set_
 from dovecot_site import PASSWORD
 from mailserver.recipe import DOVECOT
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 USER = "anna@town.example"
 

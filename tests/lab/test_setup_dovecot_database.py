@@ -10,7 +10,7 @@ from bare_machines import drill, let_in, machines, set_up_unattended
 from dovecot_site import PASSWORD
 from mailserver.recipe import DOVECOT
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 USER = "anna@town.example"
 

@@ -17,7 +17,7 @@ from twonode import bmc, proxmox, redfish
 from twonode.plan import BMC_OPERATOR, BMC_PASSWORD, LAN, OUTSIDE_NUMBER
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 HERE = LAN.address(OUTSIDE_NUMBER)
 

@@ -24,7 +24,7 @@ from twonode.plan import LAN
 from waiting import wait_for
 from whole_sites import sh, succeeds, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/addresses.md"
 

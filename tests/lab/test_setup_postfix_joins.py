@@ -14,7 +14,7 @@ from failover.cluster import Cluster
 from failover.products.cyrus import DOMAIN, PASSWORD, USERS, Cyrus
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 USER = USERS[0]
 

@@ -15,7 +15,7 @@ from watchdog_setup import (HANDED_OVER, WITH_WITNESS, change, follow, has_sbd, 
                             write_answers)
 from whole_sites import check, sh, succeeds, words
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 CONFIGURATION = "cibadmin --query --scope configuration"
 

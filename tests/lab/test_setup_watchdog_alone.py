@@ -14,7 +14,7 @@ from watchdog_setup import (WITH_WITNESS, WITNESS, change, has_sbd, hide_hypervi
                             mounted, prepare_witness, pull_plug, resets, shop, wait_for_votes)
 from whole_sites import check, sh, succeeds, words
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 TYPED = (["fencing method", "watchdog"], ["address of the witness", WITNESS])
 

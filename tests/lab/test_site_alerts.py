@@ -11,7 +11,7 @@ from mailha.site.watch_settings import FILE, TIMER
 from mailserver.sites import FOR_WATCHED_TOWN, INSTALL, PASSWORD, TOWN
 from whole_sites import check, sh, site, succeeds, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 ADMIN, PROBE = "admin@elsewhere.example", "user1@town.example"
 MAILBOX = (f"test-mailbox: {PROBE}", f"test-password: {PASSWORD}")

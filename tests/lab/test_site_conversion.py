@@ -11,7 +11,7 @@ from mailserver.sites import PASSWORD
 from waiting import wait_for
 from whole_sites import check, power_cut, sh, subjects, wait_for_pair, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 ANNA = "anna@town.example"
 

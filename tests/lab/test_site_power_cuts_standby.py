@@ -4,7 +4,7 @@
 import pytest
 from test_site_power_cuts import cut_power_at_each_step
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(7200)]
 
 
 def test_power_cut_of_the_standby_at_each_step_loses_no_message(image):

@@ -19,7 +19,7 @@ from waiting import wait_for
 from whole_sites import (check, sh, site, subjects, succeeds, switchover, wait_for_pair,
                          wait_for_site, words)
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 CONF = "/etc/mailha/watch.conf"
 

@@ -88,7 +88,7 @@ def install(node: Node, package_file: Path) -> None:
         node.sandbox.run(command, timeout=package.LIMIT, check=True)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_sync_works_both_ways_between_releases(image: Path) -> None:
     old = package.ensure(SUITE, commit=FIRST_OF_PROTOCOL_2.commit)
     with Pair(image) as sandboxes:
@@ -225,7 +225,7 @@ def pair(image: Path, request: pytest.FixtureRequest) -> Iterator[ServingPair]:
                 serving.mail_sender.finish(0)
 
 
-@pytest.mark.release
+@pytest.mark.weekly
 def test_rolling_update_with_failover_between_releases(pair: ServingPair) -> None:
     old = pair.release
     both_releases = f"alice has mailha {old.version} and bob has {mailha.__version__}"

@@ -14,7 +14,7 @@ from typing import Any, Callable
 import pytest
 from twonode.lab import Lab
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 UNITS = {
     "steady": "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nAlias=other-name.service\n",

@@ -21,7 +21,7 @@ from mirrored import Traffic, active, other, replace, task
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 USER = "anna@town.example"
 

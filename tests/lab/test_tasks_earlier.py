@@ -14,7 +14,7 @@ from mirrored import Traffic, active, replace, task
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, tar_succeeded, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 USER = "anna@town.example"
 

@@ -24,7 +24,7 @@ from newer_packages import (add_repository, boots, finish, packages, postinst, p
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 USER = "anna@town.example"
 

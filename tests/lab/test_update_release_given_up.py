@@ -11,7 +11,7 @@ from mirrored import replace
 from test_update_release import MANUAL, lab, traffic, upgrade  # noqa: F401
 from whole_sites import sh
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 
 def test_way_back_of_the_manual_ends_with_a_green_pair(lab, traffic):  # noqa: F811

@@ -7,7 +7,7 @@ import pytest
 import watchdog_pair
 from waiting import wait_for
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from watchdog_pair import ISOLATED, SPLIT, at, lab, on, run_steps, signal, stall
 
 from failover.watchdogs import WITNESS
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 DETECTION, FENCING = 3.6, 20
 """Seconds: token + consensus, and stonith-watchdog-timeout."""
@@ -52,7 +52,6 @@ BLACKOUT = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("powero
     "plug": ([lab("pull_plug", "active")], 60),
     "power off while the BMC works": ([lab("poweroff", "active")], 25),
     "reset": ([lab("reset", "active")], 60),
-    "frozen": ([lab("freeze", "active")], 60),
     "corosync hangs": ([signal("STOP", "corosync")], 60),
     "sbd hangs": ([signal("STOP", "sbd")], 60),
     "sbd hangs with BMC": ([signal("STOP", "sbd")], 35),
@@ -64,6 +63,15 @@ BLACKOUT = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("powero
     "isolated and qdevice hangs": ([*ISOLATED, at(5), signal("STOP", "corosync-qdevice")], 60),
     "update restarts corosync": ([on("active", "systemctl restart corosync")], 25)})
 def test_standby_takes_over(pair, bmcs, steps, expected):
+    require_takeover(pair, bmcs, steps, expected)
+
+
+@pytest.mark.release
+def test_watchdog_resets_a_frozen_node(pair):
+    require_takeover(pair, False, [lab("freeze", "active")], 60)
+
+
+def require_takeover(pair, bmcs, steps, expected):
     with pair.fault(bmcs=bmcs):
         run_steps(pair, steps)
         pair.wait_for_new_mount()

@@ -16,7 +16,7 @@ from watchdog_pair import ISOLATED, at, lab, run_steps, signal, stall
 
 from mailha.tasks.setup.steps.node_timeout import with_timeout
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 FENCING = 20
 """Seconds: stonith-watchdog-timeout."""

@@ -18,7 +18,7 @@ from failover.replication import Pairing
 from failover.watchdogs import NODES, WITNESS, WatchdogCluster
 from mailserver.dovecot import DOMAIN, PASSWORD
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 USER = f"anna@{DOMAIN}"
 

@@ -11,7 +11,7 @@ from serving_cluster import ServingCluster
 from twonode.chassislog import POWER
 from whole_sites import sh
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.weekly
 
 
 @pytest.fixture(scope="module")
@@ -26,6 +26,7 @@ def kopano(image):
         yield serving
 
 
+@pytest.mark.release
 def test_kopano_fails_over_and_loses_no_message(kopano):
     kopano.begin()
     node = kopano.active

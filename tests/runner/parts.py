@@ -20,9 +20,9 @@ USUAL = os.environ.get("LAB_SUITE", "bookworm")
 MACHINE_FOLDERS = ("tests/lab", "tests/contract")
 """The folders whose tests need root and an image."""
 
-QUICK = "not (extended or release)"
-ALL = "not release"
-"""The tests of `tests/run` and of `tests/run all`, as options of `pytest -m`."""
+QUICK = "--sizes=quick"
+ALL = "--sizes=quick,all"
+"""The options of pytest that select the tests of `tests/run` and of `tests/run all`."""
 
 QUICK_JOURNEY = "short"
 
@@ -55,10 +55,11 @@ GATE = (
     ("tests/lab/test_site_town.py", "bookworm"),
     ("tests/lab/test_restore.py", "bookworm"),
     ("tests/lab/test_bluemind_cluster.py", "bookworm"),
+    ("tests/lab/test_docker_tasks.py", "bookworm"),
     # A real DRBD and SAN. On two cores, two of these run at a time, or one and an ordinary pair.
     ("tests/lab/test_journey_drbd.py", "bookworm"),
     ("tests/lab/test_journey_san.py", "bookworm"),
-    ("tests/lab/test_kernels.py", "bookworm"),
+    ("tests/lab/test_kernels_watchdog.py", "bookworm"),
     # Power cuts during setup, and what earlier releases have stored.
     ("tests/lab/test_site_power_cuts.py", "bookworm"),
     ("tests/lab/test_restore_first_release.py", "bookworm"),
@@ -66,12 +67,27 @@ GATE = (
     # What a power cut or the copy of the configuration could damage.
     ("tests/lab/test_dovecot_power_cuts.py", "bookworm"),
     ("tests/lab/test_sync_losses.py", "bookworm"),
+    ("tests/lab/test_newest_configuration.py", "bookworm"),
+    # A frozen node, other fencing devices, a dead network, and hung servers.
+    ("tests/lab/test_watchdog_faults.py", "bookworm"),
+    ("tests/lab/test_fence_cluster.py", "bookworm"),
+    ("tests/lab/test_cluster_links.py", "bookworm"),
+    ("tests/lab/test_cluster_database.py", "bookworm"),
+    ("tests/lab/test_dovecot_agent.py", "bookworm"),
+    # The agents without the tool, and on Debian 11 with Pacemaker 2.0 and Python 3.9.
+    ("tests/lab/test_without_tool.py", "bookworm"),
+    ("tests/lab/test_own_agent.py", "bookworm"),
+    ("tests/lab/test_cluster_power.py", "bullseye"),
+    ("tests/lab/test_dovecot_agent.py", "bullseye"),
+    ("tests/contract/test_agents.py", "bullseye"),
     # The packages, and the counters of a restore in the files of Debian 13's mail servers.
     ("tests/contract/test_package_upgrades.py", "bookworm"),
     ("tests/contract/test_restore_kopano.py", "trixie"),
     ("tests/contract/test_restore_uids.py", "trixie"),
 )
-"""The jobs of `release`, which guard mail and stored formats: a whole file, and its Debian release.
+"""The files of `release`, each with its Debian release.
+
+On Debian 12, the tests run that are marked `release`. On the others, those of `all` run too.
 
 They start in this order. A fix voids all verdicts, so the files that depend on the most code come
 first, and then the longest. Together they should take less than two and a half hours on two cores.
@@ -79,9 +95,6 @@ first, and then the longest. Together they should take less than two and a half 
 
 KERNELS = ("kernels*", "journey_drbd", "journey_san")
 """The files whose machines are emulated, and run kernels of their own."""
-
-TOOLS = ("lab", "lab_*", "demo", "*_standin*")
-"""The files that test the lab itself, and its stand-ins."""
 
 ONE_LAB = ("agent_*", "cluster_*")
 """The files of tests/lab that match one of these share a lab, and therefore a pytest process."""
@@ -128,8 +141,8 @@ def site() -> list[Job]:
     return [Job("site", ["tests/lint"], ["-k", "sphinx"])]
 
 
-def unit(marks: str = "") -> list[Job]:
-    options = ["-m", marks, *UNIT_OPTIONS, *(f"-pno:{name}" for name in UNUSED_PLUGINS)]
+def unit(sizes: str = ALL) -> list[Job]:
+    options = [sizes, *UNIT_OPTIONS, *(f"-pno:{name}" for name in UNUSED_PLUGINS)]
     # The files are distributed by size, so that the jobs take about the same time.
     files = _files("tests/unit")
     jobs = []
@@ -140,13 +153,13 @@ def unit(marks: str = "") -> list[Job]:
 
 
 def contract() -> list[Job]:
-    return _jobs(_selected("tests/contract", ALL), ["-m", ALL])
+    return _jobs(_selected("tests/contract", ALL), [ALL])
 
 
 def lab() -> list[Job]:
     """Return the jobs of tests/lab in `all`, without the journeys."""
     files = [file for file in _selected("tests/lab", ALL) if not _is_journey(file)]
-    return _jobs(files, ["-m", ALL])
+    return _jobs(files, [ALL])
 
 
 def journey_names() -> list[str]:
@@ -164,45 +177,51 @@ def journeys(names: Sequence[str]) -> list[Job]:
 
 def quick() -> list[Job]:
     files = [f"tests/contract/test_{subject}.py" for subject in QUICK_CONTRACT]
-    return [*journeys([QUICK_JOURNEY]), *_jobs(files, ["-m", QUICK]), *unit(QUICK)]
+    return [*journeys([QUICK_JOURNEY]), *_jobs(files, [QUICK]), *unit(QUICK)]
 
 
 def anywhere() -> list[Job]:
     """Return the jobs that take the place of quick() in a container without rights."""
     jobs = unit(QUICK)
     for subject in ANYWHERE:
-        jobs.append(
-            Job(f"contract/{subject}", [f"tests/contract/test_{subject}.py"], ["-m", QUICK])
-        )
+        jobs.append(Job(f"contract/{subject}", [f"tests/contract/test_{subject}.py"], [QUICK]))
     return jobs
 
 
 def everything() -> list[Job]:
     """Return the jobs of `all`. The short ones fill the end."""
-    clusters = _jobs(_selected("tests/lab", ALL), ["-m", ALL])
+    clusters = _jobs(_selected("tests/lab", ALL), [ALL])
     return [*clusters, *lint(), *site(), *unit(), *contract()]
 
 
 def release() -> list[Job]:
-    return [_job(_name(file), [file], [], suite) for file, suite in GATE]
+    groups: dict[tuple[str, str], list[str]] = {}
+    for file, suite in GATE:
+        groups.setdefault((_name(file), suite), []).append(file)
+    jobs = []
+    for (name, suite), files in groups.items():
+        sizes = "--sizes=release" if suite == "bookworm" else f"{ALL},release"
+        jobs.append(_job(name, files, [sizes], suite))
+    return jobs
 
 
 def tools() -> list[Job]:
-    return _jobs([file for file in _files("tests/lab") if _is_tool(file)], [])
+    return _jobs(_selected("tests/lab", "--sizes=tools"), [])
 
 
 def weekly() -> list[Job]:
     """Return the jobs for all that `all`, `release` and `tools` leave out.
 
-    A file with a test that `all` leaves out runs whole, because its tests may build on each other.
+    A file with a test that is marked `weekly` runs whole, because its tests may build on each other.
     """
     jobs = []
     for folder in MACHINE_FOLDERS:
-        jobs += _jobs(_left_over(_selected(folder, "release"), USUAL), [], USUAL)
-        files = _selected(folder, "each_debian")
+        jobs += _jobs(_selected(folder, "--sizes=weekly"), [], USUAL)
+        files = _selected(folder, "-meach_debian")
         for suite in image.SUITES:
             if suite != USUAL:
-                jobs += _jobs(_left_over(files, suite), ["--no-variants"], suite)
+                left_over = [file for file in files if (file, suite) not in GATE]
+                jobs += _jobs(left_over, ["--no-variants"], suite)
     return jobs
 
 
@@ -282,18 +301,13 @@ def _rank(candidate: Job) -> tuple[int, int]:
     return next(places, len(LONGEST)), -sum(map(_size, candidate.files))
 
 
-def _left_over(files: Sequence[str], suite: str) -> list[str]:
-    """Return the files that neither `release` runs on this Debian release, nor `tools`."""
-    return [file for file in files if (file, suite) not in GATE and not _is_tool(file)]
-
-
-def _selected(folder: str, marks: str) -> list[str]:
-    """Return the files of a folder in which the marks select a test.
+def _selected(folder: str, option: str) -> list[str]:
+    """Return the files of a folder in which an option of pytest selects a test.
 
     One process for all files is faster than a job for each file that then finds nothing to run.
     """
     listing = subprocess.run(
-        [*job.PYTEST, "--collect-only", "--assert=plain", "-m", marks, folder],
+        [*job.PYTEST, "--collect-only", "--assert=plain", option, folder],
         cwd=CHECKOUT,
         env={**os.environ, **job.ENVIRONMENT},
         stdin=subprocess.DEVNULL,
@@ -327,7 +341,3 @@ def _matches(file: str, patterns: Sequence[str]) -> bool:
 
 def _is_journey(file: str) -> bool:
     return _matches(file, ["journey_*"])
-
-
-def _is_tool(file: str) -> bool:
-    return file.startswith("tests/lab/") and _matches(file, TOOLS)

@@ -15,6 +15,12 @@ NODES_CPU = "CPU seconds of the nodes"
 STEPS = "steps"
 """The properties that tests/lab/conftest.py gives a test."""
 
+QUICK = "quick"
+"""The size of a test without a marker."""
+
+SIZES = ("all", "release", "weekly", "tools")
+"""The markers that say where a test runs. That of the test overrides that of its file."""
+
 
 class Result(NamedTuple):
     """The result of one test, including its fixtures.
@@ -36,6 +42,7 @@ class Result(NamedTuple):
 
 def pytest_addoption(parser):
     parser.addoption("--results", help="append each result to this file, as a line of JSON")
+    parser.addoption("--sizes", help="run only the tests of these sizes, such as quick,all")
     parser.addoption("--no-variants", action="store_true", help="leave out the variants of tests")
 
 
@@ -45,14 +52,20 @@ def pytest_configure(config):
 
 
 def pytest_collection_modifyitems(config, items):
+    if sizes := config.getoption("sizes"):
+        items[:] = [item for item in items if _size(item) in sizes.split(",")]
     if config.getoption("no_variants"):
         items[:] = [item for item in items if not _is_variant(item)]
 
 
+def _size(item) -> str:
+    return next((mark.name for mark in item.iter_markers() if mark.name in SIZES), QUICK)
+
+
 def _is_variant(item) -> bool:
-    """Return True if the test itself, and not its file, is left to `release` on one Debian."""
+    """Return True if the test itself, and not its file, is marked to run on only one Debian."""
     marks = {mark.name for mark in item.own_markers}
-    return "release" in marks and "each_debian" not in marks
+    return bool(marks & {"release", "weekly"}) and "each_debian" not in marks
 
 
 class Reporter:

@@ -70,7 +70,7 @@ def test_setup_refuses_too_many_system_users():
     assert_is_single(pair)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_setup_says_that_the_data_were_not_measured():
     pair = two_machines()
     assert "data fit" not in pair.run(f"{SETUP} --dry-run").err
@@ -86,7 +86,7 @@ def test_setup_says_that_the_data_were_not_measured():
         (b" 600000 /dev/vda\n      0 /dev/vdb\n", "about 3 minutes for each million"),
     ],
 )
-@pytest.mark.extended
+@pytest.mark.all
 def test_lockout_is_estimated_from_the_number_of_files(rows, words):
     pair = two_machines()
     pair.alice.children.answer(["df", "--output=iused,source"], stdout=b"IUsed Filesystem\n" + rows)

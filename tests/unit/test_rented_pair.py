@@ -146,7 +146,7 @@ def test_undo_brings_back_the_address_that_the_rollback_could_not():
     assert pair.provider.node == "alice"
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_present_address_returns_after_a_rollback_and_then_floats():
     pair = rented_machines()
     boot_with(pair.alice, pair.alice.address, PUBLIC)
@@ -197,7 +197,7 @@ def test_switchover_waits_for_a_slow_provider(caller):
 
 
 @pytest.mark.parametrize("caller", ["alice", "bob"])
-@pytest.mark.extended
+@pytest.mark.all
 def test_switchover_goes_back_if_a_successful_command_has_no_effect(caller):
     pair = rented_pair()
     pair.provider.ignored = {"bob"}
@@ -226,7 +226,7 @@ def test_failover_with_a_dead_provider_stays_and_is_critical_after_the_timeout(a
     assert pair.site.ip in alerts[-1] and pair.cluster.active == "bob"
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_update_goes_back_if_the_address_does_not_follow():
     pair = rented_pair(base=offering("pacemaker"))
     pair.provider.refuses = lambda node: node == "bob"
@@ -251,7 +251,7 @@ def test_late_request_is_corrected():
     assert pair.provider.requests == ["alice", "alice"] and status(pair)["state"] == "ok"
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_repeats_are_limited_and_a_switchover_can_follow_the_address(alerts):
     pair = rented_pair()
     pair.provider.node, pair.provider.ignored = "bob", {"alice"}

@@ -374,7 +374,7 @@ def log_with(kind, size, count):
 @pytest.mark.parametrize(
     "kind, size, count", [(0x20, 2 << 20, 1), (0x20, 1024, 40_000), (0x4, 8, 7_000_000)]
 )
-@pytest.mark.extended
+@pytest.mark.all
 def test_log_of_a_user_does_not_stall_the_restore(saved, tmp_path, kind, size, count):
     (saved / "mail/anna/dovecot.index.log").write_bytes(log_with(kind, size, count))
     exchange, start = Exchange(saved, tmp_path / "disk"), time.process_time()

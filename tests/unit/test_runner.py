@@ -120,7 +120,7 @@ def checkout(tmp_path):
     return Checkout(tmp_path)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_only_a_successful_test_counts_as_passed(checkout):
     checkout.add(
         journey_short=PASSES,
@@ -150,7 +150,7 @@ def test_run_without_any_test_fails_and_names_what_was_left_out(checkout, monkey
     assert re.search(r"\nlab is left out\nThe run took .*\n0 passed, 0 failed\n$", output)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_journey_ends_at_the_failed_stage_and_records_the_cpu_time(checkout):
     busy = "def test_busy():\n end = time.process_time() + 0.2\n while time.process_time() < end: 0"
     checkout.add(journey_some=f"{busy}\n{NEEDS_FIX}\ndef test_undo(): pass")
@@ -158,9 +158,11 @@ def test_journey_ends_at_the_failed_stage_and_records_the_cpu_time(checkout):
     assert float(checkout.table("durations.tsv")[1][1]) >= 0.2
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_interrupted_release_repeats_only_failed_and_unfinished_files(checkout):
-    checkout.add(gate_good=PASSES, gate_bad=NEEDS_FIX, gate_slow=HANGS)
+    checkout.add(
+        gate_good=RELEASE + PASSES, gate_bad=RELEASE + NEEDS_FIX, gate_slow=RELEASE + HANGS
+    )
     checkout.commit()
     with checkout.start("release") as runner:
         for line in runner.stdout:  # it is not silent while a test hangs
@@ -184,9 +186,9 @@ def test_interrupted_release_repeats_only_failed_and_unfinished_files(checkout):
     assert re.search(r"All runs of release on this code took 10\d\d min", output)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_verdict_counts_only_while_nothing_but_documents_change(checkout):
-    checkout.add(gate_good=PASSES)
+    checkout.add(gate_good=RELEASE + PASSES)
     checkout.commit()
     assert checkout.run("release", code=0).endswith("\n1 passed, 0 failed\n")
 
@@ -201,9 +203,9 @@ def test_verdict_counts_only_while_nothing_but_documents_change(checkout):
     assert checkout.run("release", code=0).endswith("\n1 passed, 0 failed\n")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_release_does_not_pass_if_the_code_changes_during_the_run(checkout):
-    checkout.add(gate_editor="def test_it(): Path('tests/new.py').touch()")
+    checkout.add(gate_editor=RELEASE + "def test_it(): Path('tests/new.py').touch()")
     checkout.commit()
     output = checkout.run("release", code=1)
     assert "0 of the 1 jobs" in output and "The code has changed during the run" in output
@@ -216,14 +218,14 @@ def test_documents_are_the_pages_but_not_their_generator():
         assert not verdicts.is_document(path)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_weekly_runs_a_file_whole_and_its_variants_on_one_debian(checkout):
-    variant = "\n@pytest.mark.release\ndef test_variant(): pass"
+    variant = "\n@pytest.mark.weekly\ndef test_variant(): pass"
     checkout.add(
         journey_short=PASSES,
         some=f"pytestmark = pytest.mark.each_debian\n{PASSES}{variant}",
         gate_good=RELEASE + PASSES,
-        lab_tool=RELEASE + PASSES,
+        lab_tool=f"pytestmark = pytest.mark.tools\n{PASSES}",
     )
     checkout.run("lab", code=0)
     assert checkout.last_tests() == [
@@ -240,8 +242,8 @@ def test_weekly_runs_a_file_whole_and_its_variants_on_one_debian(checkout):
 
 
 def test_each_test_belongs_to_all_release_tools_or_weekly(monkeypatch):
-    """This holds for any markers: each file is treated as if it had tests with each of them."""
-    monkeypatch.setattr(parts, "_selected", lambda folder, marks: parts._files(folder))
+    """`all`, `weekly` and `tools` find their files by the markers; GATE is a list."""
+    monkeypatch.setattr(parts, "_selected", lambda folder, option: parts._files(folder))
     monkeypatch.setattr(parts, "USUAL", "bookworm")
     monkeypatch.delenv("LAB_SUITE", raising=False)
     files = [str(path.relative_to(CHECKOUT)) for path in CHECKOUT.glob("tests/**/test_*.py")]
@@ -250,12 +252,28 @@ def test_each_test_belongs_to_all_release_tools_or_weekly(monkeypatch):
         in_all.update(file for file in files if file.startswith(tuple(one.files)))
     assert in_all == set(files)
 
-    # `all` leaves out the tests that are marked `release`, so another part runs their file whole.
-    whole = []
-    for one in [*parts.release(), *parts.tools(), *parts.weekly()]:
-        if one.suite == "bookworm" and set(one.options) <= {"--exitfirst"}:
-            whole += one.files
-    assert sorted(whole) == sorted(file for file in files if file.startswith(parts.MACHINE_FOLDERS))
+    for file in files:
+        source = (CHECKOUT / file).read_text()
+        if not file.startswith(parts.MACHINE_FOLDERS):
+            assert not re.search(r"(?m)^(@|pytestmark).*mark\.(release|weekly|tools)", source), file
+        else:
+            assert ("mark.release" in source) == ((file, "bookworm") in parts.GATE), file
+            assert "mark.tools" not in source or file.startswith("tests/lab/")
+
+
+@pytest.mark.all
+def test_marker_of_a_test_overrides_that_of_its_file(checkout):
+    checkout.add(
+        gate_variant=f"{RELEASE}{PASSES}\n@pytest.mark.weekly\ndef test_variant(): pass",
+        gate_promise=f"pytestmark = pytest.mark.weekly\n{PASSES}\n"
+        "@pytest.mark.release\ndef test_promise(): pass",
+    )
+    checkout.commit()
+    checkout.run("release", code=0)
+    assert checkout.last_tests() == [
+        "bookworm gate_promise.py::test_promise",
+        "bookworm gate_variant.py::test_it",
+    ]
 
 
 def test_hosted_shares_of_weekly_hold_each_job_once():
@@ -297,7 +315,7 @@ def test_jobs_at_a_time_depend_on_cores_and_memory_up_to_a_limit(cores, mebibyte
     assert capacity.fits([one] * number) and not capacity.fits([one] * (number + 1))
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_job_starts_only_when_it_fits(tmp_path):
     (tmp_path / "test_some.py").write_text(PASSES)
     one, times = Job("some", [str(tmp_path / "test_some.py")], load=job.EMULATED_LOAD), []
@@ -308,7 +326,7 @@ def test_job_starts_only_when_it_fits(tmp_path):
 
 
 def test_each_name_in_the_tables_matches_a_file():
-    for name in (*parts.LONGEST, *parts.TOOLS, *parts.ONE_LAB, *parts.JOURNEY_SUITES):
+    for name in (*parts.LONGEST, *parts.ONE_LAB, *parts.JOURNEY_SUITES):
         assert list(CHECKOUT.glob(f"tests/lab/test_{name}.py")), name
     for name in (*parts.QUICK_CONTRACT, *parts.ANYWHERE):
         assert (CHECKOUT / f"tests/contract/test_{name}.py").exists()

@@ -97,7 +97,7 @@ def run_interrupted(site, position, interrupt):
 
 
 @pytest.mark.parametrize("interrupt", [abort, kill])
-@pytest.mark.extended
+@pytest.mark.all
 def test_services_return_and_the_next_backup_succeeds(interrupt):
     site = Site()
     for position in itertools.count():

@@ -440,7 +440,7 @@ def offer_another_package(pair):
         ("backup --stop -- true", switch_over, "this node is the standby"),
     ],
 )
-@pytest.mark.extended
+@pytest.mark.all
 def test_checks_do_not_go_stale_at_the_prompt(line, event, reason, monkeypatch):
     ignored = [*SETUP_MEMORY, unit.RECORD, unit.LOG]
     result, before, after = confirm_after(event, line, monkeypatch, ignored)
@@ -451,14 +451,14 @@ def test_checks_do_not_go_stale_at_the_prompt(line, event, reason, monkeypatch):
 @pytest.mark.parametrize(
     "line", [line for line in PROMPTS if not line.startswith(("drill", "backup"))]
 )
-@pytest.mark.extended
+@pytest.mark.all
 def test_long_wait_at_the_prompt_is_no_reason_to_refuse(line, monkeypatch):
     result, _, _ = confirm_after(lambda pair: pair.clock.sleep(7200), line, monkeypatch)
     assert result.code == 0, result.stderr
 
 
 @pytest.mark.parametrize("line", PROMPTS)
-@pytest.mark.extended
+@pytest.mark.all
 def test_late_answer_leaves_the_record_of_the_running_task(line, monkeypatch):
     result, before, after = confirm_after(
         lambda pair: begin(pair.alice, "schedule"), line, monkeypatch, SETUP_MEMORY
@@ -525,7 +525,7 @@ def test_traceback_reaches_the_journal(make, line, monkeypatch):
         "load: s3cret",
     ],
 )
-@pytest.mark.extended
+@pytest.mark.all
 def test_journal_has_no_password_and_no_wrong_answer(answer):
     pair = two_machines(f"reset.alice: no\n{answer}\n")
     pair.run(SETUP)

@@ -64,20 +64,20 @@ def grown(make, line, on="alice"):
 
 
 @pytest.mark.parametrize("device", ["/dev/sdb", "/dev/mapper/san"])
-@pytest.mark.extended
+@pytest.mark.all
 def test_shared_disk_grows_on_both_nodes(device):
     for pair in grown(lambda: with_larger_san_disk(device), "grow --yes", on="bob"):
         assert sizes(pair, device) == (150, 150, 150)
         assert pair.cluster.active == "alice"
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_shared_volume_grows_on_both_nodes():
     for pair in grown(with_larger_lun_below_a_volume, "grow --yes"):
         assert sizes(pair, "/dev/san/mail") == (150, 150, 150)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_size_is_added_to_a_mirror_only_once():
     for pair in interrupted(with_larger_local_disks, f"grow --yes {PLACE} +20G"):
         assert sizes(pair, "/dev/drbd0") == (120, 120, 120)
@@ -134,7 +134,7 @@ def test_file_system_does_not_grow_after_a_failover():
 ADD = f"grow --yes {PLACE} +20G"
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_size_is_not_added_twice_by_the_other_node():
     def again(pair):
         pair.clock.sleep(SYNC_TIME)
@@ -146,7 +146,7 @@ def test_size_is_not_added_twice_by_the_other_node():
     assert sizes(pair, "/dev/drbd0") == (140, 140, 140)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_size_is_not_added_twice_after_a_reboot_before_any_change():
     changes = {"systemd-run", "lvextend", "resize", "resize2fs", "--modify", "--delete"}
     for position in itertools.count():

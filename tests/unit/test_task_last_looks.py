@@ -33,7 +33,7 @@ from mailha.tasks.setup import move, new_pair, undo, watchdog
 from mailha.tasks.setup.steps.adoption import MAIL
 from mailha.tasks.setup.steps.returning import ReturnDirectory
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.all
 
 
 def valuables(pair):

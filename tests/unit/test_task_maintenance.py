@@ -13,7 +13,7 @@ def pair_without_bob():
     return pair
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_active_node_hands_over_before_it_goes_out_of_service():
     for pair in interrupted(serving_pair, "maintenance on --yes"):
         assert (pair.cluster.active, pair.cluster.standby) == ("bob", {"alice"})
@@ -21,7 +21,7 @@ def test_active_node_hands_over_before_it_goes_out_of_service():
         assert "mailha maintenance off alice" in pair.result.out
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_node_comes_back_as_the_standby():
     for pair in interrupted(pair_without_bob, "maintenance off --yes"):
         assert (pair.cluster.active, pair.cluster.standby) == ("alice", set())
@@ -44,7 +44,7 @@ def test_last_node_stays_in_service():
     assert (pair.cluster.active, pair.cluster.standby) == ("alice", {"bob"})
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_node_stays_in_service_if_the_other_one_refuses_mail():
     pair = serving_pair()
     pair.bob.mail_fault = "451 4.7.1 Service unavailable"

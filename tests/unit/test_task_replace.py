@@ -92,7 +92,7 @@ def run_and_kill_after_each_step(pair, line):
         assert_can_be_continued(pair)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_replacement_with_a_shared_disk_is_continued_after_each_step():
     pair = with_new_machine(serving_pair())
     run_and_kill_after_each_step(pair, REPLACE)
@@ -103,7 +103,7 @@ def test_replacement_with_a_shared_disk_is_continued_after_each_step():
     assert "Mail flows, and alice can take over." in pair.run("switchover --yes").out
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_replacement_with_drbd_is_continued_after_each_step():
     def make():
         return with_new_machine(serving_pair(mirror="mail"))
@@ -120,7 +120,7 @@ def test_replacement_with_drbd_is_continued_after_each_step():
         assert pair.applied.count("CreateEmptyCopy") == 1
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_new_machine_gets_the_watchdog_and_the_vote_of_the_witness():
     pair = serving_pair()
     witness.add_witness(pair)
@@ -216,7 +216,7 @@ def killed_after(step):
     return pair
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_status_does_not_advise_putting_an_incomplete_node_in_service():
     pair = killed_after("PairNodes")
     for node in ("alice", "bob"):
@@ -226,7 +226,7 @@ def test_status_does_not_advise_putting_an_incomplete_node_in_service():
     assert_is_replaced(pair)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_unfinished_replacement_does_not_keep_the_other_node_out_of_service():
     pair = killed_after("StartTimer")
     assert pair.run("maintenance on alice --yes").code == 0

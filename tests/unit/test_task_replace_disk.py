@@ -137,7 +137,7 @@ def test_drbd_is_started_again_after_a_reboot_with_a_dead_disk(caller):
     assert not pair.cluster.failures
 
 
-@pytest.mark.extended
+@pytest.mark.all
 @pytest.mark.parametrize("node", ["alice", "bob"])
 def test_replacement_in_a_volume_group_is_continued_after_each_step(node):
     line = f"replace {node} --disk spare --yes"
@@ -145,13 +145,13 @@ def test_replacement_in_a_volume_group_is_continued_after_each_step(node):
         assert_is_replaced(pair, node, "/dev/spare/mailha")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_replacement_after_a_reboot_is_continued_after_each_step():
     for pair in interrupted(after_reboot_with_dead_disk, REPLACE):
         assert_is_replaced(pair)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_replacement_of_a_used_disk_is_continued_after_each_command():
     def with_data():
         pair = with_dead_disk()

@@ -45,19 +45,19 @@ def continue_if_unfinished(pair):
         pair.run("status --probe")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_killed_restore_is_continued():
     for pair in interrupted(with_data, RESTORE, again=continue_if_unfinished):
         assert served(pair) == "restored" and pair.alice.read(ASIDE) == "previous"
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_aborted_restore_ends_with_mail_running():
     for pair in interrupted(with_data, RESTORE, by=abort, again="status --probe"):
         assert served(pair) in ("previous", "restored")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_killed_undo_is_continued():
     for pair in interrupted(half_restored, "restore --undo --yes", again=continue_if_unfinished):
         assert served(pair) == "previous"

@@ -27,7 +27,7 @@ def run_timer(pair):
     pair.run("watch", on=pair.cluster.active)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_interrupted_run_suspends_the_schedule():
     pairs = interrupted(pair_at_the_scheduled_time, "watch", again=run_timer)
     undisturbed = next(pairs)
@@ -40,7 +40,7 @@ def test_interrupted_run_suspends_the_schedule():
         assert pair.cluster.active == ("bob" if "SwitchOverTo" in pair.applied else "alice")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_mail_returns_from_a_standby_that_refuses_it():
     pair = pair_at_the_scheduled_time()
     pair.bob.mail_fault = "451 4.7.1 Service unavailable"

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 from test_task_takeover import network  # noqa: F401
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.all
 
 OTHER_SEED = os.environ.get("MAILHA_SEED")
 

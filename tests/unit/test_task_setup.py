@@ -91,7 +91,7 @@ def test_setup_continues_after_it_has_reset_its_own_machine(here):
     assert "Mail flows, and alice can take over." in pair.run("switchover --yes").out
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_setup_is_continued_after_each_step():
     for pair in interrupted(lambda: two_machines("reset.alice: no\n"), SETUP):
         assert_is_complete(pair)
@@ -125,7 +125,7 @@ def test_disk_with_foreign_data_is_refused():
     assert (pair.disk.files / "invoices").read_text() == "2023"
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_first_setup_tests_the_mailbox_and_shows_why_the_standby_is_refused():
     pair = two_machines("reset.alice: no\nreset.bob: no\n")
     pair.bob.functions["local_mail.offer"] = lambda machine, **_: "554 5.7.1 SMTP AUTH is required"

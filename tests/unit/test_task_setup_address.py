@@ -49,7 +49,7 @@ def assert_serves_at(pair, *addresses):
         assert machine.read(CHANGED) is None and machine.read(change.RECORD) is None
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_change_of_the_address_is_continued():
     for pair in interrupted(sending_pair, SETUP, stdin=f"address\n{NEW}\n"):
         assert_serves_at(pair, NEW)
@@ -57,14 +57,14 @@ def test_change_of_the_address_is_continued():
         assert has_run(pair.bob, "systemctl restart mailha-postfix")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_addition_of_an_ipv6_address_is_continued():
     for pair in interrupted(sending_pair, SETUP, stdin=f"address6\n{NEW6}\n"):
         assert_serves_at(pair, OLD, NEW6)
         assert has_run(pair.alice, "postfix -c /etc/postfix reload")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_addition_of_further_addresses_is_continued():
     for pair in interrupted(sending_pair, SETUP, stdin=f"more-addresses\n{NEW} {NEW6}\n"):
         assert all(pair.reach(address) is pair.alice for address in (OLD, NEW, NEW6))

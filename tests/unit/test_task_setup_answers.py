@@ -16,7 +16,7 @@ from mailha.site import closed_ports
 from mailha.steps import disk
 from mailha.tasks.setup import answers_file
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.all
 
 NOTHING_TO_DO = "nothing to add or to repair"
 

@@ -82,7 +82,7 @@ def test_service_of_the_machine_that_stops_with_the_site_is_started_again(monkey
     assert "exporter.service belongs to the machine" in pair.alice.read(move.LOG)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_firewall_that_release_1_1_has_switched_off_is_found_and_repaired():
     name = "bm-iptables.service"
 

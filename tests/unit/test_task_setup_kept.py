@@ -68,7 +68,7 @@ def renumbered():
     return pair
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_all_addresses_float_and_only_the_bound_ones_are_required():
     pair = renumbered()
     pair.run(SETUP)

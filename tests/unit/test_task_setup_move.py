@@ -139,7 +139,7 @@ def steps():
     return pair.applied
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_move_is_rolled_back_or_finished_after_each_step(steps):
     for number in range(1, len(steps) + 1):
         pair = single_server()

@@ -56,7 +56,7 @@ def test_retired_service_and_its_timer_start_on_neither_node(how):
         assert not machine.glob(f"{guards.DIRECTORY}/fetchmail*")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_interrupted_retirement_starts_nothing_on_the_standby():
     for pair in interrupted(retired, SETUP):
         assert not starts_on_standby(pair)

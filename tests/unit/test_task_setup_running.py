@@ -43,7 +43,7 @@ def without_relay():
     return pair
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_node_timeout_is_changed_on_both_nodes():
     for pair in set_up(lambda: serving_pair(recipient=""), "node-timeout: 7"):
         assert "token: 7000\n" in pair.alice.read(corosync.FILE)
@@ -51,7 +51,7 @@ def test_node_timeout_is_changed_on_both_nodes():
         assert pair.cluster.active == "alice"
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_new_password_of_the_bmcs_is_stored_on_both_nodes():
     for pair in set_up(lambda: serving_pair(recipient=""), "bmc-password: rotated"):
         for machine in (pair.alice, pair.bob):
@@ -65,7 +65,7 @@ def test_new_recipient_gets_one_test_alert():
         assert recipients(pair) == pair.alice.alerts == ["new@example.net"]
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_relay_replaces_the_alert_of_pacemaker():
     for pair in set_up(without_relay, "alert-to: new@example.net\nalert-relay: relay.example.net"):
         assert not recipients(pair)
@@ -104,7 +104,7 @@ def assert_is_on_the_mail_disk(pair, directory, text):
     assert pair.alice.read(f"{directory}{BACKUP_SUFFIX}/data") == text
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_one_new_service_moves_with_the_mail_and_one_runs_on_both_nodes():
     for pair in set_up(with_new_services, "service.unbound.service: both"):
         assert_is_on_the_mail_disk(pair, "/var/lib/rspamd", "rspamd.service")
@@ -115,7 +115,7 @@ def test_one_new_service_moves_with_the_mail_and_one_runs_on_both_nodes():
             assert not machine.glob("/run/systemd/system/*/*hold*")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_mail_server_runs_again_after_a_directory_with_messages_has_moved():
     def with_messages():
         pair = serving_pair(recipient="")
@@ -128,7 +128,7 @@ def test_mail_server_runs_again_after_a_directory_with_messages_has_moved():
         assert not pair.cluster.cib.xpath("//nvpair[@name='target-role']")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_directory_of_the_system_returns_from_the_mail_disk():
     store, source = "/var/lib/selinux", "/var/lib/mailha-disk/var/lib/selinux"
 
@@ -148,7 +148,7 @@ def test_directory_of_the_system_returns_from_the_mail_disk():
             assert contents.read(machine).mounts == pair.site.contents.mounts
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_earlier_pair_is_converted_and_tested_with_a_switchover():
     for pair in set_up(of_an_earlier_release, "convert: yes"):
         assert pair.applied.count("SwitchoverTest") == 1

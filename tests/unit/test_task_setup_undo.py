@@ -31,7 +31,7 @@ def finished_pair(mirror=""):
 @pytest.mark.parametrize(
     "mirror, device, on", [("", "/dev/mapper/san0", "alice"), ("mail", "/dev/data0/mailha", "bob")]
 )
-@pytest.mark.extended
+@pytest.mark.all
 def test_active_node_serves_alone_even_after_a_reboot(mirror, device, on):
     def again(pair):
         if "FinishUndo" not in pair.applied:

@@ -60,7 +60,7 @@ def run_with_interruptions(pair, plan):
     pytest.fail("the task does not end")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_watchdog_with_a_witness_is_turned_on_and_off(pair):
     machines = (pair.alice, pair.bob)
     change(pair, WITNESS)
@@ -85,7 +85,7 @@ def test_late_watchdog_is_not_used(pair):
     assert pair.cluster.active == "alice" and not pair.bob.is_active("sbd.service")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_witness_is_removed_again_if_its_client_does_not_start(pair):
     pair.alice.children.answer(["systemctl", "start", "corosync-qdevice"], code=1)
     with pytest.raises(errors.Failed, match="did not vote"):
@@ -94,7 +94,7 @@ def test_witness_is_removed_again_if_its_client_does_not_start(pair):
         assert "two_node: 1" in machine.read(corosync.FILE)
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_standby_keeps_its_vote_until_the_watchdog_is_removed(pair):
     change(pair, WITNESS)
     with pair.nodes("bob") as (_, alice):

@@ -62,7 +62,7 @@ def with_outdated_copy():
 
 
 @pytest.mark.parametrize("make", [without_alice, booted_alone_in_maintenance])
-@pytest.mark.extended
+@pytest.mark.all
 def test_survivor_serves_after_the_confirmation(make):
     for pair in interrupted(make, TAKEOVER, on="bob", stdin="alice\n"):
         assert pair.cluster.active == "bob" and not pair.cluster.lost
@@ -127,7 +127,7 @@ def test_outdated_copy_is_not_used_without_the_option():
     assert (pair.cluster.active, pair.bob.drbd.disk) == ("", "Outdated")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_outdated_copy_becomes_the_current_one():
     line = f"{TAKEOVER} {plan.ACCEPT_DATA_LOSS_OPTION}"
     for pair in interrupted(with_outdated_copy, line, on="bob", stdin="alice\n"):

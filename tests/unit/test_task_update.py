@@ -55,7 +55,7 @@ def test_node_to_which_the_mail_has_moved_is_not_rebooted():
     assert pair.cluster.active == "bob" and pair.bob.boots == 0
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_interrupted_update_is_continued_and_reboots_each_node_once():
     packages = ("postfix", "pacemaker")
     for pair in interrupted(lambda: offering(*packages), UPDATE, codes=(0, HANDED_OVER)):
@@ -65,7 +65,7 @@ def test_interrupted_update_is_continued_and_reboots_each_node_once():
         assert pair.alice.boots == pair.bob.boots == 1
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_update_from_the_standby_is_handed_over_twice():
     pair = offering("postfix", "pacemaker")
     result = pair.run(UPDATE, on="bob")
@@ -74,7 +74,7 @@ def test_update_from_the_standby_is_handed_over_twice():
     assert_updated(pair, active="bob")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_script_that_needs_a_service_runs_again_after_a_switchover():
     pair = offering("roundcube")
     pair.bob.apt.failing_on_standby = {"roundcube"}
@@ -82,7 +82,7 @@ def test_script_that_needs_a_service_runs_again_after_a_switchover():
     assert_updated(pair, active="bob")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_standby_with_a_broken_mta_stays_out_of_service_until_the_next_run():
     pair = offering("postfix")
     pair.bob.apt.failing_on_standby = {"postfix"}
@@ -95,7 +95,7 @@ def test_standby_with_a_broken_mta_stays_out_of_service_until_the_next_run():
     assert_updated(pair, active="alice")
 
 
-@pytest.mark.extended
+@pytest.mark.all
 @pytest.mark.parametrize("runs_networkd, role", [(True, "out of service"), (False, "active")])
 def test_upgrade_of_systemd_does_not_restart_networkd_under_the_mail(runs_networkd, role):
     pair = offering("systemd")
@@ -106,7 +106,7 @@ def test_upgrade_of_systemd_does_not_restart_networkd_under_the_mail(runs_networ
     assert pair.alice.apt.roles == {"systemd": role}
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_node_is_not_rebooted_if_its_modules_cannot_be_checked():
     pair = offering("linux-image-virtual")
     for path in ("/proc/drbd", "/boot/vmlinuz-6.8.0-10", "/lib/modules/6.8.0-10/modules.dep"):
@@ -117,14 +117,14 @@ def test_node_is_not_rebooted_if_its_modules_cannot_be_checked():
     assert pair.run(f"{UPDATE} --ignore module-missing").code == HANDED_OVER
 
 
-@pytest.mark.extended
+@pytest.mark.all
 def test_release_that_does_not_know_the_check_of_modules_is_rebooted():
     pair = offering("linux-image-virtual")
     pair.bob.functions["kernel_modules.boot_problems"] = lambda machine: serve_request(machine, "")
     assert pair.run(UPDATE).code == HANDED_OVER and pair.bob.boots == 1
 
 
-@pytest.mark.extended
+@pytest.mark.all
 @pytest.mark.parametrize("code, options", [(0, ""), (1, " --ignore module-missing")])
 def test_node_is_not_rebooted_into_a_kernel_without_drbd(code, options):
     pair = offering("linux-image-virtual")

@@ -24,7 +24,7 @@ from mailha.tasks.update import release_dump
 from mailha.tasks.update.release_checks import LIST_MIGRATIONS
 from mailha.tasks.update.steps import pause_file
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.all
 
 UPGRADE = "update --release --yes"
 
