@@ -5,7 +5,7 @@
     dead_server.py SOURCE MOUNT_POINT RECORD
 
 SOURCE: the device name to show, such as "nas:/spool".
-RECORD: a file that gets the opcode of every request, so a test can prove that nothing was accessed.
+RECORD: a file that gets the opcode of every request, so a test can wait for the first.
 
 The program prints "ready" after the mount, and exits after the unmount. After SIGSTOP it acts as a
 dead server: every access to the mount hangs. It implements the kernel's protocol (<linux/fuse.h>)
@@ -21,8 +21,6 @@ import sys
 
 LOOKUP, FORGET, GETATTR, OPEN, STATFS, RELEASE, INIT = 1, 2, 3, 14, 17, 18, 26
 OPENDIR, READDIR, RELEASEDIR, ACCESS, INTERRUPT, DESTROY, BATCH_FORGET = 27, 28, 29, 34, 36, 38, 42
-CHANGES = {4, 6, 8, 9, 10, 11, 12, 13, 16, 35}
-"""Requests that change something: SETATTR, SYMLINK, MKNOD, MKDIR, UNLINK... WRITE, CREATE."""
 
 ROOT = struct.pack("=QQQQQQIIIIIIIIII", 1, 4096, 8, 0, 0, 0, 0, 0, 0, stat.S_IFDIR | 0o755, 2, 0, 0,
                    0, 4096, 0)
