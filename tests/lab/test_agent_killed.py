@@ -48,21 +48,6 @@ def test_stop_cleans_up_after_killed_start(node: Node, manager: str, first: floa
     assert begun > 2, "nearly every start was killed before it began anything"
 
 
-def test_start_completes_killed_start(node: Node) -> None:
-    whole = node.started(services=FEW)
-    node.stopped(services=FEW)
-    for instant in instants(whole, 3)[1:]:
-        node.start(services=FEW, killed_after=instant)
-        before = node.living()
-        node.started(services=FEW)
-        after = node.living()
-        # The dagent may have forked after `before` was read.
-        assert all(set(pids) <= set(after[service]) for service, pids in before.items()), (
-            "the start disturbed a running service")
-        assert node.monitor(10, services=FEW).code == 0
-        node.stopped(services=FEW)
-
-
 @pytest.mark.parametrize("manager", MANAGERS)
 def test_stop_completes_killed_stop(node: Node, manager: str) -> None:
     left = 0

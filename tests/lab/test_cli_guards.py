@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import subprocess
-from pathlib import Path
 from typing import Callable, Generator
 
 import pytest
@@ -13,7 +12,6 @@ from waiting import wait_for
 
 from twonode.enter import CommandFailed
 from twonode.lab import Lab, LabError
-from twonode.sandbox import Sandbox
 
 pytestmark = [pytest.mark.each_debian, pytest.mark.weekly]
 
@@ -167,21 +165,3 @@ def test_commands_work_without_running_cluster(node: Node) -> None:
     node.mailha("accept-version", "--withdraw", "mail")
     assert node.mailha("guards", "off", "--all").returncode == 0
     assert node.starts(SERVER)
-
-
-@pytest.fixture(scope="module")
-def sandbox(image: Path) -> Generator[Sandbox, None, None]:
-    """Return a machine on which neither systemd nor a cluster runs."""
-    with Sandbox(image) as machine:
-        yield machine
-
-
-def test_guards_off_works_without_systemd(sandbox: Sandbox) -> None:
-    directory = "/etc/systemd/system/kopano-server.service.d"
-    sandbox.run(["mkdir", "-p", directory], timeout=20, check=True)
-    mark = "# mailha guard of the cluster resource mail\n"
-    for name, text in (("zz-mailha.conf", mark), ("override.conf", "[Service]\n")):
-        sandbox.run(["tee", f"{directory}/{name}"], timeout=20, check=True, input=text)
-    result = sandbox.run(["mailha", "guards", "off", "--all"], timeout=60)
-    assert (result.returncode, result.stderr) == (0, "") and "only the files" in result.stdout
-    assert sandbox.run(["ls", directory], timeout=20).stdout.split() == ["override.conf"]

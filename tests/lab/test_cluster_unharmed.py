@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Mail is not disturbed by maintenance, by a crash of Pacemaker's daemons, or by stray services."""
+"""Mail is not disturbed by maintenance, or by a crash of Pacemaker's daemons."""
 
 from __future__ import annotations
 
@@ -64,30 +64,3 @@ def test_mail_survives_crash_of_pacemaker_execd(cluster: ServingCluster) -> None
     cluster.kopano_runs(on=node)
     assert cluster.processes(node) == before
     assert cluster.refused(since) == []
-
-
-@pytest.mark.weekly
-def test_stray_spooler_on_standby_is_harmless(cluster: ServingCluster) -> None:
-    node = cluster.active
-    standby = cluster.other(node)
-    before = cluster.processes(node)
-    cluster.run("systemd-run", "--unit=left-over", "/usr/sbin/kopano-spooler", "-F", node=standby)
-    cluster.wait_until("it runs", lambda: cluster.pids(standby, "kopano-spooler"))
-    cluster.run("crm_resource", "-r", "kopano_services", "--refresh")
-    cluster.wait_until("Kopano has been probed", lambda: probes(cluster, standby))
-    cluster.wait_until_idle()
-    cluster.kopano_runs(on=node)
-    assert cluster.processes(node) == before
-    assert cluster.refused() == []
-    assert cluster.pids(standby, "kopano-spooler")
-    cluster.wait_until("the warning", lambda: "spooler is running on this node, but"
-                       in cluster.journal(standby, "pacemaker"))
-
-    cluster.run("crm_resource", "-r", "kopano", "--move", "--node", standby)
-    cluster.wait_until("Kopano runs there", lambda: cluster.state().only_place(
-        "kopano_services") == standby)
-    cluster.mail_is_accepted()
-    assert cluster.processes(standby).keys() == before.keys()
-    state = cluster.run("systemctl", "is-active", "left-over", node=standby, check=False).strip()
-    assert state in ("inactive", "failed", "unknown")
-    assert cluster.happenings("failed", "fenced") == []

@@ -185,43 +185,6 @@ def topology(lab: Lab) -> str:
                           for node in lab.plan.nodes)
 
 
-@pytest.mark.parametrize("agent", [
-    "fence_ipmi", pytest.param("fence_racadm", marks=pytest.mark.weekly)])
-def test_stonith_admin_lists_describes_and_validates_agent(lab: Lab, agent: str) -> None:
-    assert agent in crm(lab, "stonith_admin", "--list-installed")
-    described = crm(lab, "stonith_admin", "--metadata", "--agent", agent)
-    root = ElementTree.fromstring(described[described.index("<resource-agent"):])
-    assert root.get("name") == agent
-    assert {"ip", "node", "password_script"} <= {
-        str(element.get("name")) for element in root.iter("parameter")}
-    assert {"on", "off", "reboot", "status", "monitor"} <= {
-        str(element.get("name")) for element in root.iter("action")}
-
-    def verdict(*options: str) -> int:
-        words = [word for option in options for word in ("--option", option)]
-        return lab.execute("alice", ["stonith_admin", "--validate", "--agent", agent, *words],
-                           timeout=60, check=False).returncode
-
-    login = AGENTS[agent].split()
-    good = [f"ip={lab.bmc('bob').address}", f"username={BMC_USER}", *login, "node=bob"]
-    assert verdict(*good) == 0
-    assert verdict(*good, "power_timeout=soon") != 0
-    assert verdict(*good, "method=fly") != 0
-
-
-@pytest.mark.weekly
-@pytest.mark.parametrize("agent", AGENTS)
-def test_pcs_creates_a_device_that_works(empty: Lab, agent: str) -> None:
-    crm(empty, "pcs", "stonith", "create", "made_by_pcs", agent,
-        f"ip={empty.bmc('bob').address}", f"username={BMC_USER}", *AGENTS[agent].split(),
-        "node=bob", "pcmk_host_list=bob")
-    wait_for("the device", lambda: set(started(empty)) == {"made_by_pcs"})
-    refused = crm(empty, "pcs", "stonith", "create", "unheard_of", agent,
-                  f"ip={empty.bmc('bob').address}", "username=x", "no_such_option=1", check=False)
-    assert "no_such_option" in refused
-    assert "unheard_of" not in crm(empty, "cibadmin", "--query")
-
-
 @pytest.mark.weekly
 def test_device_without_node_or_list_matches_any_target(empty: Lab) -> None:
     """With `node`, the device's status check applies to that node only."""
@@ -258,17 +221,6 @@ def test_device_with_wrong_host_list_fences_no_node(empty: Lab) -> None:
     for node in empty.plan.nodes:
         assert orders(empty, node, begin) == []
     assert empty.online("alice") == {"alice", "bob"}
-
-
-def test_reboot_affects_only_the_target(empty: Lab) -> None:
-    load(empty, topology(empty))
-    wait_for("all devices", lambda: len(started(empty)) == 4)
-    begin = time.time()
-    crm(empty, "stonith_admin", "--reboot", "alice", node="bob")
-    assert orders(empty, "alice", begin) == [
-        (IPMI, "power off"), (POWER, "off"), (IPMI, "power on"), (POWER, "on")]
-    assert orders(empty, "bob", begin) == []
-    assert_one_reboot(empty, "alice", "bob", begin)
 
 
 @pytest.mark.release

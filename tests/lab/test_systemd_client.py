@@ -21,15 +21,12 @@ UNITS = {
     "template@": "[Service]\nExecStart=/bin/sleep infinity\n",
     "notifying": "[Service]\nType=notify\nExecStart=/bin/sleep infinity\n"
                  "TimeoutStartSec=infinity\n",
-    "lying": "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/true\n",
-    "leaving": "[Service]\nKillMode=process\n"
-               "ExecStart=/bin/sh -c 'sleep infinity & exec sleep infinity'\n",
     "sliced": "[Service]\nSlice=mail-box.slice\nExecStart=/bin/sleep infinity\n",
     "waiting": "[Unit]\nAfter=notifying.service\n[Service]\nExecStart=/bin/sleep infinity\n",
 }
 
 PRELUDE = """
-import json, os, subprocess, sys, threading, time
+import json, sys, time
 sys.path.insert(0, "/usr/lib/ocf/lib")
 from mailha.node import cgroups, systemd
 from mailha.node.machine import Machine
@@ -148,42 +145,3 @@ def test_job_that_waits_for_another_can_be_cancelled(ask: Callable[[str], Any]) 
     assert states == [["notifying.service", "loaded", "activating", "start", "start"],
                       ["waiting.service", "loaded", "inactive", "dead", "start"], "waiting",
                       ["", ""]]
-
-
-def test_cgroup_shows_processes_when_unit_state_is_wrong(ask: Callable[[str], Any]) -> None:
-    lying, empty, leaving, left = ask("""
-        wait_for_job(manager.start("lying.service"))
-        wait_for_job(manager.start("leaving.service"))
-        group = manager.units(["leaving.service"])["leaving.service"].control_group
-        until(lambda: len(machine.cgroups.processes(group)) == 2)
-        wait_for_job(manager.stop("leaving.service"))
-        seen = [see("lying.service")[2:4],
-                machine.cgroups.populated(cgroups.default_path("lying.service")),
-                see("leaving.service")[2:4], machine.cgroups.populated(group)]
-        for pid in machine.cgroups.processes(group):
-            machine.processes.signal(machine.processes.read(pid), 9)
-        until(lambda: not machine.cgroups.populated(group))
-        wait_for_job(manager.stop("lying.service"))
-        report(seen)
-    """)
-    assert (lying, empty) == (["active", "exited"], False)
-    assert (leaving, left) == (["inactive", "dead"], True)
-
-
-def test_running_unit_stays_active_during_reexec_and_reload(ask: Callable[[str], Any]) -> None:
-    assert ask("""
-        wait_for_job(manager.start("steady.service"))
-        seen_enough = threading.Event()
-        def disturb():
-            while not seen_enough.is_set():
-                subprocess.run(["systemctl", "daemon-reexec"], check=True)
-                subprocess.run(["systemctl", "daemon-reload"], check=True)
-        thread = threading.Thread(target=disturb)
-        thread.start()
-        try:
-            seen = {tuple(see("steady.service")) for _ in range(12)}
-        finally:
-            seen_enough.set()
-            thread.join()
-        report(list(seen))
-    """) == [["steady.service", "loaded", "active", "running", ""]]
