@@ -13,11 +13,11 @@ OFFLINE = "export PIP_NO_INDEX=1 PIP_FIND_LINKS=/usr/share/python-wheels"
 
 VENV = "python3 -m venv --system-site-packages /opt/mailha"
 
+# This builds the wheel from the source archive, and so tests both.
 BUILD = "python3 -m build --outdir /root/dist /root/mailha >/dev/null"
 
 INSTALL = {
     "wheel": f"{BUILD}; /opt/mailha/bin/pip install /root/dist/*.whl",
-    "sdist": f"{BUILD} --sdist; /opt/mailha/bin/pip install /root/dist/*.tar.gz",
     "git": """
         cd /root/mailha; git init -q; git add .
         git -c user.name=root -c user.email=root@localhost commit -qm release; cd /

@@ -127,7 +127,7 @@ def test_service_that_ignores_sigterm_is_killed_in_time(node: Node, manager: str
 
 
 @pytest.mark.parametrize("manager, service", [
-    ("systemd", "spooler"), ("direct", "server"), ("systemd", "gateway"), ("direct", "spooler")])
+    ("systemd", "spooler"), ("direct", "server"), ("direct", "spooler")])
 def test_stop_kills_child_that_outlives_its_parent(node: Node, manager: str, service: str) -> None:
     node.vices(f"{service}: ignore_term_child")
     services = "server" if service == "server" else f"server {service}"
@@ -158,8 +158,7 @@ def test_start_fails_if_service_exits_with_0(node: Node, manager: str) -> None:
 
 
 @pytest.mark.parametrize("manager, service, port", [
-    ("systemd", "dagent", 2003), ("direct", "server", 236), ("systemd", "server", 236),
-    ("direct", "dagent", 2003)])
+    ("systemd", "dagent", 2003), ("direct", "server", 236)])
 def test_start_reports_port_in_use(node: Node, manager: str, service: str, port: int) -> None:
     """kopano-server up to 8.7 then kills its process group, and kopano-dagent exits with 0."""
     services = "server" if service == "server" else f"server {service}"

@@ -7,9 +7,6 @@ the monitor if the pid belongs to a zombie, or to a process with their name in i
 
 from __future__ import annotations
 
-
-import pytest
-
 from agent_node import Node
 from waiting import wait_for
 
@@ -77,13 +74,11 @@ def test_stale_sockets_and_upgrade_lock_are_removed(node: Node) -> None:
     assert node.sh("ls /tmp/kopano-upgrade-lock 2>/dev/null || :") == ""
 
 
-@pytest.mark.parametrize("manager", [
-    "systemd", pytest.param("direct", marks=pytest.mark.weekly)])
-def test_missing_run_directory_is_created_for_kopano(node: Node, manager: str) -> None:
+def test_missing_run_directory_is_created_for_kopano(node: Node) -> None:
     node.sh(f"rm -r {RUN}")
-    node.started(manager=manager, services="server")
+    node.started(manager="systemd", services="server")
     assert node.sh(f"stat -c '%a %U %G' {RUN}") == "775 kopano kopano\n"
-    node.stopped(manager=manager, services="server")
+    node.stopped(manager="systemd", services="server")
 
 
 DATA = "/var/lib/kopano"

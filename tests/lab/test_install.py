@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Each way to install mailha with pip gives a cluster that fails over. Other tests use the deb."""
+"""An installation by pip gives a cluster that fails over. Other tests use the deb."""
 
 from __future__ import annotations
 
@@ -44,11 +44,10 @@ def without_package():
         yield lab
 
 
-@pytest.mark.parametrize("form", ["sdist", "git"])
-def test_installation_by_pip_fails_over(image, form):
+def test_installation_from_git_fails_over(image):
     with without_package() as lab:
         for node in lab.plan.nodes:
-            install(lab, node, f"{INSTALL[form]}\n/opt/mailha/bin/mailha install")
+            install(lab, node, f"{INSTALL['git']}\n/opt/mailha/bin/mailha install")
         lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
         let_in(lab)
         assert set_up_unattended(lab).returncode == 0

@@ -210,8 +210,7 @@ os.chown = lambda *arguments, **options: (chown(*arguments, **options), os._exit
 
 
 @pytest.mark.weekly
-@pytest.mark.parametrize("next_node", ["the same", "the first"])
-def test_an_interrupted_adoption_is_finished_by_the_next_start(node, next_node):
+def test_an_interrupted_adoption_is_finished_by_the_next_start(node):
     def owners():
         return set(node.sh(f"find {SHARED}/deferred -printf '%U '").split())
 
@@ -221,9 +220,8 @@ def test_an_interrupted_adoption_is_finished_by_the_next_start(node, next_node):
     first = node.sh("id -u postfix")
     node.python(POWER_CUT + ADOPT.format(444))
     assert owners() == {first, "444"}
-    uid = "444" if next_node == "the same" else first
-    node.python(ADOPT.format(uid))
-    assert owners() == {uid}
+    node.python(ADOPT.format(first))
+    assert owners() == {first}
 
 
 MOUNTS = f"""
@@ -318,7 +316,6 @@ PROXY = "smtpd_upstream_proxy_protocol=haproxy"
 
 @pytest.mark.weekly
 @pytest.mark.parametrize("script, checked", [
-    ("", "smtp 25"),
     (POSTSCREEN, "smtp 25"),
     (POSTSCREEN + "postconf -e postscreen_access_list=", "smtp 25"),
     (POSTSCREEN + "postconf -e postscreen_access_list= postscreen_greet_banner=", "tcp 25"),

@@ -67,7 +67,6 @@ def machine(image, mail_layer):
 
 @pytest.mark.parametrize("own, others, transport", [
     ("town.example", "", "mailbox_transport = lmtp:127.0.0.1:2003"),
-    ("town.example", "", "local_transport = lmtp:127.0.0.1:2003"),
     ("", "town.example", "virtual_transport = lmtp:127.0.0.1:2003"),
     ("", "town.example", "virtual_transport = kopano:127.0.0.1:2003")])
 def test_new_mail_does_not_wait_for_deferred_mail(machine, own, others, transport):

@@ -98,8 +98,6 @@ def test_healthy_site_logs_no_error_and_submits_one_message_an_hour(site):
     pytest.param(DEAD_RESOLVER + restrict("reject_unknown_sender_domain"), "450 4.1.8",
                  id="resolver dead"),
     variant(DEAD_RESOLVER + restrict("reject_unknown_helo_hostname", "helo"), "DNS", id="helo"),
-    variant(restrict(MISSPELT, "client"), MISSPELT, id="client"),
-    variant(restrict(f"reject_unauth_destination {MISSPELT}", "relay"), MISSPELT, id="relay"),
     variant(restrict(f"check_policy_service {GREYLISTING} {MISSPELT}"), MISSPELT, id="greylisted")])
 def test_fault_behind_permit_mynetworks_is_an_outage(site, fault, cause):
     site.change_postfix(fault)

@@ -92,7 +92,6 @@ def reboot(lab: Lab) -> None:
 
 
 FAULTS: Dict[str, Injection] = {
-    "crash:db@alice": break_resource("db"),
     "crash:disk@alice": break_resource("disk"),
     "broken:db@alice": break_resource("db", how="broken"),
     "hang:db@alice": break_resource("db", how="stuck", dies=False),

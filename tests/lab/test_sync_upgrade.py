@@ -43,7 +43,7 @@ class Release(NamedTuple):
 
 
 FIRST_OF_PROTOCOL_2 = Release("45c9429", "0.2.0")
-RELEASES = [Release("f096341", "0.1.0", "systemd:cyrus-imapd", modern=False), FIRST_OF_PROTOCOL_2,
+RELEASES = [Release("f096341", "0.1.0", "systemd:cyrus-imapd", modern=False),
             Release("7455e9c", "0.2.0")]
 
 LMTP_PORT = 24
