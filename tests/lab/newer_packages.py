@@ -84,11 +84,6 @@ def publish(lab, name, *, version="", script="", nodes=("alice", "bob")):
         sh(lab, node, INDEX)
 
 
-def withdraw(lab):
-    for node in lab.plan.nodes:
-        sh(lab, node, f"rm {REPOSITORY}/*; touch {REPOSITORY}/Packages")
-
-
 def postinst(line, name="postinst"):
     """Return the script that gives a package this postinst, or another named script."""
     return f"printf '#!/bin/sh\\n%s\\n' '{line}' >DEBIAN/{name}; chmod 755 DEBIAN/{name}"

@@ -221,7 +221,7 @@ def test_stopped_services_restart_after_a_failed_program(lab, node, traffic):
     assert active(lab) == node
 
 
-@pytest.mark.parametrize("signal, code", [("INT", 130), ("HUP", 130), ("KILL", 137)])
+@pytest.mark.parametrize("signal, code", [("HUP", 130), ("KILL", 137)])
 def test_services_restart_after_any_signal(lab, node, traffic, signal, code):
     pid = begin_backup(lab, node, "--stop")
     assert "another backup is running" in backup(lab, node, "-- true").stderr

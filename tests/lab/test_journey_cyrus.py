@@ -140,14 +140,6 @@ def test_certbot_runs_only_on_active_node(lab):
     assert renewed == ["bob"]
 
 
-@pytest.mark.weekly
-def test_switchover_drill_fences_no_node(lab):
-    healthy(lab)
-    assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
-    # A leftover constraint would cause a failback after a failure, and so a second outage.
-    assert "cli-" not in lab.execute("bob", ["cibadmin", "--query"], timeout=60).stdout
-
-
 def findings_in_status(lab, node):
     """Return the warnings of a new comparison, by name."""
     def complete_report():

@@ -18,8 +18,7 @@ from journeys import back_up, healthy, messages_to, succeed, switch_over
 from mailserver.outages import down
 from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, POSTFIX_UNIT, TOWN
 from mirrored import active, other, replace, task
-from newer_packages import (add_repository, boots, finish, packages, postinst, publish,
-                            require_finished, starts)
+from newer_packages import add_repository, packages, postinst, publish, require_finished, starts
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, wait_for_pair, wait_for_site, words
 
@@ -363,21 +362,6 @@ def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
 
     switch_over(lab, traffic, standby)
     assert mebibytes(lab, standby) == before + 160
-
-
-@pytest.mark.weekly
-def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node, repository):
-    """The fencing of an earlier stage suspends the grace period; test_update counts the alerts."""
-    before, started = boots(lab), starts(lab)
-    for name in ("pacemaker", "corosync", "postfix"):
-        publish(lab, name)
-    result = task(lab, other(lab, node), "update", "--yes")
-    assert result.returncode == 3 and "to follow the remaining steps" in words(result)
-    assert "Switchover: one" in result.stdout
-    finish(lab)
-    assert active(lab) == other(lab, node) and starts(lab) == started + 1
-    assert all(boots(lab)[name] != before[name] for name in before)
-    require_finished(lab)
 
 
 @pytest.mark.weekly

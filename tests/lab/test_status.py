@@ -25,6 +25,11 @@ CONF = "/etc/mailha/watch.conf"
 
 STOP_POLICY, REPAIR_POLICY = down("postgrey")
 
+PROVED_ELSEWHERE = ("Rspamd is stopped", "the disk is 96 % full")
+"""By test_journey_dovecot with another milter, and by tests/unit/test_cli_status."""
+
+FAULTS = [outage for outage in OUTAGES if outage.name not in PROVED_ELSEWHERE]
+
 
 @pytest.fixture(scope="module")
 def lab(image):
@@ -97,7 +102,7 @@ def test_probe_deletes_only_its_test_messages(lab, relay):
     assert subjects(lab, "anna@firm.example") == []
 
 
-@pytest.mark.parametrize("outage", OUTAGES, ids=[outage.name for outage in OUTAGES])
+@pytest.mark.parametrize("outage", FAULTS, ids=[outage.name for outage in FAULTS])
 def test_fault_that_pacemaker_ignores_sends_one_alert(lab, relay, outage):
     sh(lab, "alice", outage.fault)
     try:

@@ -11,7 +11,7 @@ import time
 import pytest
 
 import dovecot_site
-from bare_machines import (ADDRESS, booted, install_again, let_in, machines, set_up_unattended,
+from bare_machines import (ADDRESS, install_again, let_in, machines, set_up_unattended,
                            wait_for_end_of_fencing)
 from failing_starts import advised, failing_start
 from failover import mailboxes
@@ -111,21 +111,17 @@ def test_switchover_ends_and_names_a_resource_that_is_degraded_at_once(lab):
     assert result.returncode == 0 and f"'dovecot_config' is degraded on {target}" in words(result)
 
 
-@pytest.mark.parametrize("has_bmc", [True, False])
-def test_node_that_boots_alone_takes_over(lab, traffic, has_bmc):
+def test_node_that_boots_alone_fences_the_other_one_and_takes_over(lab, traffic):
+    """In test_newest_configuration, the BMC of the other node is dead too."""
     node = active(lab)
     dead = other(lab, node)
     lab.poweroff(node)
-    (lab.poweroff if has_bmc else lab.pull_plug)(dead)
+    lab.poweroff(dead)
     lab.poweron(node)
-    if has_bmc:
-        # The administrator runs the command before the cluster has started.
-        wait_for("the boot", lambda: succeeds(lab, node, "systemctl is-active basic.target"))
-    else:
-        wait_for("the boot", lambda: booted(lab, node))
-        wait_for("the finding", lambda: "mailha takeover" in task(lab, node, "status").stdout)
-    result = task(lab, node, "takeover", "--yes", answer="" if has_bmc else f"{dead}\n")
-    assert result.returncode == 0 and ("has not been fenced. If" in result.stdout) != has_bmc
+    # The administrator runs the command before the cluster has started.
+    wait_for("the boot", lambda: succeeds(lab, node, "systemctl is-active basic.target"))
+    result = task(lab, node, "takeover", "--yes")
+    assert result.returncode == 0 and "has not been fenced. If" not in result.stdout
     traffic.flows("after the takeover")
     wait_for_end_of_fencing(lab, dead)
     lab.plug_in(dead)

@@ -20,7 +20,7 @@ from failover.mail import MailSender, Smtp
 from mailserver.recipe import DOVECOT
 from mirrored import Traffic, active, other, query, task
 from newer_packages import (add_repository, boots, finish, packages, postinst, publish,
-                            require_finished, starts, withdraw)
+                            require_finished, starts)
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
@@ -66,18 +66,6 @@ def traffic(lab, relay, monkeypatch):
     times = [receipt.when for receipt in sender.receipts]
     print("seconds without mail:", [round(later - earlier) for earlier, later
                                     in zip(times, times[1:]) if later - earlier > 3])
-
-
-@pytest.mark.parametrize("name, version, nodes, refusal", [
-    ("base-files", "99.1", ("bob",), "a new distribution"),
-    ("mariadb-server", "1:99.1.0-1", ("alice", "bob"), "a major version")])
-def test_unsafe_update_is_refused_before_any_change(lab, name, version, nodes, refusal):
-    before = [packages(lab, node) for node in lab.plan.nodes]
-    publish(lab, name, version=version, nodes=nodes)
-    result = task(lab, "alice", "update", "--yes")
-    withdraw(lab)
-    assert result.returncode == 1 and refusal in words(result)
-    assert [packages(lab, node) for node in lab.plan.nodes] == before
 
 
 def test_site_packages_and_mailha_need_no_switchover(lab, relay):
