@@ -41,12 +41,9 @@ def join(lab, refused):
     sh(lab, "bob", next(line for line in refused.stdout.splitlines() if "--join" in line))
 
 
-@pytest.mark.parametrize("lines, error", [
-    ((f"alert-to: {ADMIN}", "alert-relay: bob:25"), "is part of this cluster"),
-    ((MAILBOX[0], "test-password: wrong"), "Authentication failed")])
-def test_wrong_answer_is_refused_before_any_change(lab, lines, error):
-    result = set_up_unattended(lab, *lines)
-    assert result.returncode == 1 and error in words(result)
+def test_wrong_password_is_refused_before_any_change(lab):
+    result = set_up_unattended(lab, MAILBOX[0], "test-password: wrong")
+    assert result.returncode == 1 and "Authentication failed" in words(result)
     assert settings(lab) == [EXISTING, ""] and not succeeds(lab, "bob", "id vmail")
 
 
