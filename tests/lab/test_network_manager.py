@@ -79,7 +79,7 @@ def test_standby_serves_behind_its_firewall(lab, traffic):
 
 
 def test_firewalld_without_nft_is_not_taken_for_no_firewall(lab):
-    wait_for_finding(lab, "install the package nftables")
+    wait_for_finding(lab, "the rules of firewalld cannot be read without the nft command")
     for node in lab.plan.nodes:
         sh(lab, node, f"{INSTALL} nftables")
     wait_for_finding(lab, "alice closes port 993")
