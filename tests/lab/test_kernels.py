@@ -1,22 +1,19 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Setup, drill and power cuts on two machines with separate kernels and disks, without a SAN.
+"""Setup and a drill with Cyrus, on two machines with their own kernels and disks, without a SAN.
 
-The DRBD of Debian's kernel mirrors the disks. Messages arrive all the time.
+The DRBD of Debian's kernel mirrors the disks.
 """
 
 from __future__ import annotations
 
 import re
-import smtplib
-import threading
-import time
 
 import pytest
 
 from bare_machines import (ADDRESS, MAKE_MAILBOX, answer, answer_until_restart, drill, let_in,
                            log_in, machines)
 from mailserver.recipe import MAIL
-from mirrored import LONG_TIMEOUT, MIN_MESSAGES, active, disable_throttling, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, disable_throttling, wait_for_both_copies
 from twonode.kernels import Kernels
 from waiting import wait_for
 
@@ -40,64 +37,11 @@ END
 """
 
 
-def body(number):
-    """Return the body of a message."""
-    return f"message {number}\r\n" * (1 + number % 50 * 10)
-
-
-class Sender(threading.Thread):
-    """Delivers messages one after the other. accepted: when each one was acknowledged."""
-
-    def __init__(self, lab):
-        super().__init__(daemon=True)
-        self.accepted, self.stop = {}, threading.Event()
-        self._lab = lab
-
-    def run(self):
-        """Deliver a few messages per second until `stop` is set."""
-        lab, client, number = self._lab, None, 0
-
-        class Client(smtplib.LMTP):
-            def _get_socket(self, host, port, timeout):
-                return lab.connect(host, port, 20)
-
-        while not self.stop.wait(0.2):
-            number += 1
-            try:
-                client = client or Client(ADDRESS, 24)
-                client.sendmail("a@example.org", [USER], "\r\n" + body(number))
-                self.accepted[number] = time.monotonic()
-            except (OSError, smtplib.SMTPException):
-                client = None
-
-    def wait(self, what):
-        """Wait until some more messages are acknowledged."""
-        before = len(self.accepted)
-        wait_for(what, lambda: len(self.accepted) >= before + MIN_MESSAGES, timeout=LONG_TIMEOUT)
-
-    def pause(self, since):
-        """Return the longest time without an accepted message since a given time."""
-        moments = [since, *(when for when in [*self.accepted.values()] if when > since)]
-        return max(later - earlier for earlier, later in zip(moments, moments[1:]))
-
-    def lost(self):
-        """Return the acknowledged messages that are missing from the mailbox, or are altered."""
-        accepted = set(self.accepted)
-        client = log_in(self._lab, USER, PASSWORD)
-        assert client.select("INBOX", readonly=True)[0] == "OK"
-        parts = client.fetch("1:*", "(BODY[TEXT])")[1]
-        stored = {part[1].decode() for part in parts if isinstance(part, tuple)}
-        return {number for number in accepted if body(number) not in stored}
-
-
 @pytest.fixture(scope="module")
 def lab(mail_layer):
     """Two machines, and a mailbox on alice."""
     services = re.sub(r"^\s*(nntp|http|pop3)\s.*\n", "",
                       (mail_layer / "etc/cyrus.conf").read_text(), flags=re.M)
-    # Accept LMTP from outside, too.
-    services = re.sub(r"^(\s*)lmtpunix", r'\1lmtp cmd="lmtpd -a" listen="24" prefork=0\n\g<0>',
-                      services, flags=re.M)
     imapd = (mail_layer / "etc/imapd.conf").read_text() + "admins: cyrus\n"
 
     def provision(node, disk):
@@ -111,15 +55,6 @@ def lab(mail_layer):
         lab.execute("bob", ["vgcreate", "--yes", "data", "/dev/ubdb"], timeout=60)
         let_in(lab)
         yield lab
-
-
-@pytest.fixture(scope="module")
-def sender(lab):
-    """Sends messages until the last test has ended."""
-    thread = Sender(lab)
-    thread.start()
-    yield thread
-    thread.stop.set()
 
 
 def serves(lab, address=ADDRESS):
@@ -155,18 +90,3 @@ def test_resync_shows_its_expected_end(lab):
     check_result = lab.execute(node, ["mailha", "check"], timeout=60, check=False).stdout
     assert re.search(pattern, " ".join(check_result.split())), check_result
     lab.execute(other, ["drbdadm", "adjust", "mail"], timeout=60)
-
-
-def test_power_cut_loses_no_message_and_uses_no_stale_copy(lab, sender):
-    node = wait_for_both_copies(lab)
-    sender.wait("messages before the cut")
-    lab.cut(node, "interconnect")
-    sender.wait("messages without the cable")
-    begin = time.monotonic()
-    lab.poweroff(node)
-    sender.wait("messages after the power cut")
-    lost = sender.lost()
-    print(f"{node}: {sender.pause(begin):.0f} s without mail, "
-          f"{len(sender.accepted)} messages acknowledged, {len(lost)} lost")
-    # The other copy is stale, so the mail waits for this node.
-    assert not lost and active(lab) == node

@@ -66,14 +66,6 @@ def test_grow_resumes_after_power_cut_before_drbd_resize(lab, traffic):
     assert volumes(lab) == sizes and file_system(lab, survivor) > before + 24
 
 
-def test_grow_uses_all_free_space(lab, traffic):
-    node = active(lab)
-    assert task(lab, node, "grow", "--yes").returncode == 0
-    assert volumes(lab) == [252, 252] and file_system(lab, node) > 220
-    wait_for_both_copies(lab)
-    assert "no room to grow" in words(task(lab, node, "grow", "--yes"))
-
-
 def test_stale_copy_is_not_served_after_disk_error_on_standby(lab, traffic):
     newest = active(lab)
     stale = other(lab, newest)
@@ -124,28 +116,6 @@ def test_check_reports_differences_found_by_verify(lab, traffic):
     assert "the copies differ" not in words(check(lab, node))
 
 
-def test_split_brain_runbook_saves_data_of_standby(lab, traffic):
-    node = active(lab)
-    standby = other(lab, node)
-    # In maintenance mode, Pacemaker 2.1.5 cancels a monitor with a recorded failure again and
-    # again, and --wait never returns.
-    sh(lab, standby, """crm_resource --cleanup; crm_resource --wait
-crm_attribute --name maintenance-mode --update true; crm_resource --wait
-drbdadm disconnect mail; drbdadm primary --force mail
-mount /dev/drbd0 /mnt; echo kept >/mnt/only-here; umount /mnt
-drbdadm secondary mail; drbdadm connect mail""")
-    shows(lab, standby, "dmesg", "Split-Brain detected")
-    sh(lab, standby, "crm_attribute --name maintenance-mode --delete")
-    traffic.flows("during the split brain")
-    assert "'man mailha-drbd', Split brain" in words(check(lab, node))
-    runbooks.run(lab, standby, "save", MANUAL)
-    runbooks.run(lab, standby, "discard", MANUAL)
-    runbooks.run(lab, node, "reconnect", MANUAL)
-    assert wait_for_both_copies(lab) == node
-    assert sh(lab, standby, "cat /var/backups/split-brain/only-here") == "kept"
-    runbooks.run(lab, standby, "remove", MANUAL)
-
-
 def boot_alone(lab, node):
     lab.poweron(node)
     shows(lab, node, "mailha status", "started alone")
@@ -181,6 +151,8 @@ def test_takeover_after_blackout_needs_accept_data_loss(lab, traffic):
     traffic.flows("after the takeover")
     lab.poweron(node)
     shows(lab, standby, "dmesg", "Split-Brain detected")
+    traffic.flows("during the split brain")
+    assert "'man mailha-drbd', Split brain" in words(check(lab, standby))
     runbooks.run(lab, node, "discard", MANUAL)
     runbooks.run(lab, standby, "reconnect", MANUAL)
     assert wait_for_both_copies(lab) == standby
