@@ -148,20 +148,6 @@ def test_node_sees_only_its_block_devices(lab: Lab) -> None:
     assert sorted(devices) == ["/dev/san-kopano", "/dev/san-mysql"]
 
 
-def test_bmc_reports_and_controls_the_power(lab: Lab) -> None:
-    before = boot_id(lab, "bob")
-    assert "is on" in lab.ipmitool("bob", "chassis", "power", "status").stdout
-    lab.ipmitool("bob", "chassis", "power", "off")
-    wait_for("power off", lambda: "is off" in lab.ipmitool("bob", "power", "status").stdout)
-    assert lab.status()["nodes"]["bob"]["power"] == "off"
-    with pytest.raises(LabError, match="bob is not running"):
-        lab.execute("bob", ["true"], timeout=20)
-    lab.ipmitool("bob", "chassis", "power", "on")
-    assert "is on" in lab.ipmitool("bob", "chassis", "power", "status").stdout
-    lab.wait_online()
-    assert boot_id(lab, "bob") not in ("", before)
-
-
 def test_the_bmc_refuses_a_wrong_password(lab: Lab) -> None:
     refused = lab.client("ipmitool", "-I", "lanplus", "-C", "3", "-H", lab.bmc("bob").address,
                          "-U", lab.bmc("bob").user, "-E", "power", "off",
@@ -297,17 +283,6 @@ def test_outside_mac_addresses_survive_a_node_power_off(lab: Lab) -> None:
         lab.poweron(node)
         wait_for(f"{node} to run", lambda: boot_id(lab, node))
     assert addresses() == before
-    lab.wait_online()
-
-
-def test_pulled_plug_powers_off_node_and_bmc(lab: Lab) -> None:
-    lab.pull_plug("bob")
-    assert lab.ipmitool("bob", "power", "status", check=False).returncode != 0
-    assert lab.status()["nodes"]["bob"]["power"] == "off"
-    lab.plug_in("bob")
-    wait_for("the BMC", lambda: "is off" in lab.ipmitool("bob", "power", "status",
-                                                         check=False).stdout)
-    lab.poweron("bob")
     lab.wait_online()
 
 

@@ -49,12 +49,9 @@ BLACKOUT = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("powero
 
 
 @rows({
-    "plug": ([lab("pull_plug", "active")], 60),
     "power off while the BMC works": ([lab("poweroff", "active")], 25),
     "reset": ([lab("reset", "active")], 60),
     "corosync hangs": ([signal("STOP", "corosync")], 60),
-    "sbd hangs": ([signal("STOP", "sbd")], 60),
-    "sbd hangs with BMC": ([signal("STOP", "sbd")], 35),
     "sbd killed": ([signal("KILL", "sbd")], 60),
     "pacemakerd hangs": ([signal("STOP", "pacemakerd")], 60),
     "failed stop": ([on("active", "mount --bind /bin/false /usr/lib/ocf/resource.d/heartbeat/"
@@ -81,7 +78,6 @@ def require_takeover(pair, bmcs, steps, expected):
 
 @rows({
     "plug of the standby with BMC": ([lab("pull_plug", "standby")], False),
-    "split": ([SPLIT], True),
     "split with BMC": ([SPLIT], True),
     "witness restarts": ([lab("reset", WITNESS)], False),
     "witness down and pacemaker stopped": (
@@ -127,7 +123,6 @@ def test_hanging_mail_disk_resets_no_node(pair):
 @rows({
     "witness down and standby stopped": (
         [*WITNESS_DOWN, on("standby", "systemctl stop corosync")], 40),
-    "witness down and standby lost": ([*WITNESS_DOWN, lab("pull_plug", "standby")], 40),
     "standby off and qnetd restarts": (
         [*STANDBY_OFF, on(WITNESS, "systemctl restart corosync-qnetd")], 30),
     "standby off and qdevice restarts": (

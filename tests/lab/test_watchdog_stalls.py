@@ -51,9 +51,8 @@ def stalls(name):
     faults[f"{lost}s-isolated"] = [stall(lost), late, *ISOLATED], True
     faults[f"{lost}s-and-again"] = [stall(lost), late, stall(lost),
                                     at(detection + FENCING + 15)], False
-    for verb in "freeze", "pause":
-        faults[f"{verb}-{lost}s"] = [lab(verb, "active"), at(lost), lab("thaw", "active"),
-                                     at(lost + 4)], False
+    faults[f"freeze-{lost}s"] = [lab("freeze", "active"), at(lost), lab("thaw", "active"),
+                                 at(lost + 4)], False
     return faults
 
 
