@@ -91,6 +91,8 @@ LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
                 "clients-kopano")
 """Examples with the same kinds of commands and faults as another one; only `weekly` runs them."""
 
+SAME_FENCING = ("second-path", "redfish", "vmware", "proxmox")
+"""For `mailha prove`, the first two fence like "topology", and the others like "virsh"."""
 
 SLOW = [pytest.mark.weekly, pytest.mark.each_debian]
 """The marks of a case that `tests/run all` leaves out, and that is no mere variant."""
@@ -330,10 +332,17 @@ def test_unsuitable_storage_causes_a_failover(
         assert refused.placed("start", name) == "alice"
 
 
-@pytest.mark.parametrize("example", variants(
-    (name for name in EVERY if name != "manual-changeover"), slow=CLIENTS))
-@pytest.mark.parametrize("faults", [
-    pytest.param([], id="one"), pytest.param(["--double"], id="two", marks=pytest.mark.weekly)])
+def fault_cases():
+    """Yield each example with single faults, and most of them with double faults."""
+    names = [name for name in EVERY if name != "manual-changeover"]
+    for name, variant in zip(names, variants(names, slow=CLIENTS)):
+        yield pytest.param(name, [], id=f"one-{name}", marks=variant.marks)
+    for name in names:
+        if name not in SAME_FENCING:
+            yield pytest.param(name, ["--double"], id=f"two-{name}", marks=pytest.mark.weekly)
+
+
+@pytest.mark.parametrize("example, faults", list(fault_cases()))
 def test_faults_cause_no_lasting_outage_and_no_double_start(
         machine: Sandbox, loaded: Examples, example: str, faults: List[str]) -> None:
     """The cluster may wait only if it cannot fence a lost node, with three more exceptions.

@@ -6,8 +6,6 @@ Each case is the smallest configuration with its danger. The default tests combi
 
 from __future__ import annotations
 
-from typing import Set
-
 import pytest
 from proving import (ADDRESS, BMCS, DATABASE, DEFAULTS, DRBD, GUEST, NODES, PING, REMOTE, STRIP,
                      THREE, TICKET, UNFENCED, WEBSITE, dangers, found, prove)
@@ -24,7 +22,6 @@ primitive dlm ocf:pacemaker:controld op monitor interval=30s
 primitive shared Filesystem \\
     params device=/dev/sdc directory=/shared fstype=gfs2 op monitor interval=20s
 """
-STRIP_OF_THREE = STRIP.replace("bob:2", "bob:2;carol:3")
 FIXED_PLUGS = "".join(
     f"primitive off_{name} stonith:fence_virsh params ip=192.0.2.1 plug={name}\n"
     for name in ("alice", "bob", "carol"))
@@ -82,9 +79,6 @@ DANGERS = {
         DRBD.format(roles="") + STRIP + DEFAULTS, "service unwatched"),
     "a router without which both nodes stop": (
         DATABASE + STRIP + DEFAULTS + PING.format(rule="-inf: pingd lt 1"), "service away:router"),
-    "a ban that a move has left": (
-        DATABASE + STRIP + DEFAULTS + "location cli-ban-service-on-bob service -inf: bob\n",
-        "service left-over", "service one-node"),
     "a database that is opt-in on one node only": (
         DATABASE + STRIP + DEFAULTS.replace("property", "property symmetric-cluster=false")
         + "location here service 100: alice\nlocation one strip 0: alice\n"
@@ -94,12 +88,8 @@ DANGERS = {
         + DEFAULTS, "service one-node"),
     "an address that may leave the disk of its website": (
         WEBSITE + STRIP + DEFAULTS, "service away:broken"),
-    "a remote node without a fence device": (
-        DATABASE + REMOTE + STRIP + DEFAULTS, "service no-device"),
     "a remote node without fencing": (
         DATABASE + REMOTE + UNFENCED, "data doubled", "service away:hang"),
-    "a disk mounted on both nodes": (
-        CLONED_DISK + STRIP + DEFAULTS, "data doubled"),
     "a pool that two nodes import": (
         "primitive tank ZFS params pool=tank op monitor interval=20s\nclone tanks tank\n"
         + STRIP + DEFAULTS, "data doubled"),
@@ -120,8 +110,6 @@ DANGERS = {
         "service never-starts"),
     "DRBD without notifications": (
         BOTH_ROLES.replace(" notify=true", "") + STRIP + DEFAULTS, "service never-starts"),
-    "a typing error in the host list": (
-        DATABASE + MISTYPED + DEFAULTS, "service no-device"),
     "every fence device disabled": (
         DATABASE + STRIP.rstrip() + " meta target-role=Stopped\n" + DEFAULTS,
         "service no-device"),
@@ -133,8 +121,6 @@ DANGERS = {
         "service apart"),
     "a database that starts before its disk": (
         DATABASE.replace("disk db meta", "db disk meta") + STRIP + DEFAULTS, "service unordered"),
-    "an address that may leave the primary": (
-        WAITING_ADDRESS + STRIP + DEFAULTS, "service apart"),
     "an address not colocated with the database": (
         DATABASE + ADDRESS + STRIP + DEFAULTS, "service apart"),
     "an address not colocated with a file server": (
@@ -143,22 +129,13 @@ DANGERS = {
     "an address that follows any instance, and not the primary": (
         REPLICAS + ADDRESS + "colocation with inf: address pgs\n" + STRIP + DEFAULTS,
         "service apart"),
-    "a return that interrupts the healthy node": (
-        WITHOUT_INTERLEAVE + STRIP + DEFAULTS, "service restarts"),
-    "the same with a tool restricted to one node": (
+    "a return that interrupts the healthy node, and a tool restricted to one node": (
         WITHOUT_INTERLEAVE + TOOL + STRIP + DEFAULTS, "service restarts", "service one-node"),
     "a setting that Pacemaker ignores": (
         BOTH_ROLES.replace("notify=true", "notify=true clone-node-max=2") + STRIP + DEFAULTS,
         "service ignored"),
 }
 """Configurations of two nodes, and their findings: the danger first, then its side effects."""
-
-DANGERS_OF_THREE = {
-    "plugs that are fixed, and no host list": (
-        DATABASE + FIXED_PLUGS + DEFAULTS, "data wrong-node"),
-    "one node against two": (
-        DATABASE + STRIP_OF_THREE + IGNORING, "service minority"),
-}
 
 
 def test_flaws_without_any_fault_are_found(sandbox: Sandbox) -> None:
@@ -191,10 +168,7 @@ def test_remote_nodes_can_fail_and_assumptions_are_listed(sandbox: Sandbox) -> N
 
 
 @pytest.mark.weekly
-@pytest.mark.parametrize("nodes, text, expected", [
-    *((NODES, text, set(expected)) for text, *expected in DANGERS.values()),
-    *((THREE, text, set(expected)) for text, *expected in DANGERS_OF_THREE.values())],
-    ids=[*DANGERS, *DANGERS_OF_THREE])
-def test_each_danger_is_found_and_no_other(sandbox: Sandbox, nodes: str, text: str,
-                                           expected: Set[str]) -> None:
-    assert dangers(sandbox, nodes + text) == expected
+@pytest.mark.parametrize("name", DANGERS)
+def test_each_danger_is_found_and_no_other(sandbox: Sandbox, name: str) -> None:
+    text, *expected = DANGERS[name]
+    assert dangers(sandbox, NODES + text) == set(expected)

@@ -21,6 +21,7 @@ from clusterplan import LIMIT
 from mailha.cluster import cib as cib_model
 from mailha.cluster.constraints import started_after
 from mailha.pair.cluster import MODIFY
+from mailha.services.clients import WAKE
 from mailha.services.contents import Contents
 from mailha.site import addresses, model, render, service
 from mailha.site.backup import layout
@@ -36,11 +37,15 @@ DISKS = pytest.mark.parametrize("mirror", ["", drbd.NAME], ids=["shared", "drbd"
 
 
 def sites(*default):
-    """Return a mark for every mail server and kind of disk. Only `weekly` runs all of them."""
+    """Return a mark for each mail server on DRBD, and for one on a shared disk.
+
+    DRBD adds the same resources for each server. Only `weekly` runs more than the default sites.
+    """
+    cases = [("dovecot", ""), *((server, drbd.NAME) for server in sample_sites.SERVERS)]
     return pytest.mark.parametrize("server, mirror", [
         pytest.param(server, mirror, id=f"{server}-{mirror and 'drbd' or 'shared'}",
                      marks=[] if (server, mirror) in default else pytest.mark.weekly)
-        for server in sample_sites.SERVERS for mirror in ("", drbd.NAME)])
+        for server, mirror in cases])
 
 
 @pytest.fixture(scope="module")
@@ -279,7 +284,7 @@ def require_ban_to_stop_only_services(machine, cib):
     server = service.find(parsed).server
     services = layout.resources(parsed, server).services
     following = {resource.identifier for resource in cib_model.all_resources(parsed)
-                 if resource.agent in (model.SYNC, model.STORAGE)}
+                 if resource.agent in (model.SYNC, model.STORAGE) or resource.value("part") == WAKE}
     stop = modified(running(machine, cib), "--allow-create --scope constraints",
                     layout.ban(services, time.time() + 3600))
     start = modified(stop.after, "", layout.ban_end(time.time() - 1))
