@@ -100,11 +100,17 @@ def test_full_spare_reports_its_failure_and_recovers_when_the_pair_has_made_room
         spare.write(files)
         receiving.answer(spare.machine, receiving.FINISH, "")
 
+    def write_only_in_memory(path, data, mode=0o644):
+        if not path.startswith("/run/"):
+            raise errors.Failed(f"cannot write {path}")
+        Path(spare.machine.root + path).write_bytes(data)
+
     for name in ("stop_receivers", "start_unit", "state"):
         monkeypatch.setattr(receiving, name, lambda *arguments: None)
     documents.write(spare.machine, receiving.PAIR, receiving.PairRecord(["192.0.2.200"]))
     with monkeypatch.context() as full:
         full.setattr(copies, "RSYNC", ["sh", "-c", "echo No space left >&2; exit 11", "sh"])
+        full.setattr(spare.machine.files, "write_atomic", write_only_in_memory)
         transfer({"var/vmail/1": "large"})
         with pytest.raises(errors.Failed, match="No space left"):
             transfer({"var/vmail/1": "still large"})

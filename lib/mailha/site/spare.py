@@ -17,6 +17,8 @@ KEYS = ".mailha-spare"
 STATE_DIRECTORY = "/var/lib/mailha/spare"
 """Exists on a spare."""
 
+RUN_DIRECTORY = "/run/mailha/spare"
+
 DEFAULT_INTERVAL = 15
 
 

@@ -7,6 +7,7 @@ also start rsync's daemon, which can only write, and only inside the mirror.
 
 from __future__ import annotations
 
+import contextlib
 import os
 from dataclasses import dataclass, replace
 from typing import NoReturn
@@ -18,7 +19,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import local
 from mailha.services.contents import RESTORED
-from mailha.site.spare import STATE_DIRECTORY, SpareState
+from mailha.site.spare import RUN_DIRECTORY, STATE_DIRECTORY, SpareState
 from mailha.steps import units
 from mailha.sync import peers
 from mailha.tasks import arguments
@@ -32,6 +33,9 @@ STORE_UNIT, RECEIVER = "mailha-spare-store.service", "mailha-spare-receiver"
 
 PAIR, SERVING = f"{STATE_DIRECTORY}/pair.json", f"{STATE_DIRECTORY}/serving"
 RSYNCD_FILE = f"{STATE_DIRECTORY}/rsyncd.conf"
+
+FULL = f"{RUN_DIRECTORY}/full"
+"""Exists since a copy could not be stored. The pair then waits for that step, and learns why."""
 
 COMMENT = "mailha-spare"
 
@@ -63,14 +67,11 @@ class PairRecord:
 
     addresses: its floating addresses.
     caller, called: the address from which it last began a copy, and when.
-    is_full: True since a copy could not be stored. The pair then waits for that step, and so learns
-        of its failure.
     """
 
     addresses: list[str]
     caller: str = ""
     called: float | None = None
-    is_full: bool = False
 
 
 def read_pair(machine: Machine) -> PairRecord | None:
@@ -112,7 +113,7 @@ def answer(machine: Machine, request: str, caller: str) -> SpareState:
     elif request == BEGIN:
         _begin(machine, replace(pair, caller=caller, called=machine.clock.wall()))
     elif request == FINISH:
-        _finish(machine, pair)
+        _finish(machine)
     elif request.startswith("rsync --server --daemon"):
         _become_rsync()
     else:
@@ -127,20 +128,21 @@ def _begin(machine: Machine, pair: PairRecord) -> None:
             _store(machine)
         except errors.Failed:
             # Only a new transfer can tell a full spare that the pair has made room.
-            pair.is_full = True
-            documents.write(machine, PAIR, pair)
+            machine.files.make_directory(RUN_DIRECTORY, 0o700)
+            machine.files.write_atomic(FULL, b"")
             copies.give_up_arrived(machine)
         copies.open_mirror(machine)
-    documents.write(machine, PAIR, pair)
+    with contextlib.suppress(errors.Failed):  # that disk may be the full one
+        documents.write(machine, PAIR, pair)
 
 
-def _finish(machine: Machine, pair: PairRecord) -> None:
+def _finish(machine: Machine) -> None:
     stop_receivers(machine)
     with copies.locked(machine):
         copies.close_mirror(machine)
-        if pair.is_full:
+        if machine.files.exists(FULL):
             _store(machine)
-            documents.write(machine, PAIR, replace(pair, is_full=False))
+            machine.files.remove(FULL)
     start_unit(machine, STORE_UNIT, "--store")
 
 

@@ -26,7 +26,7 @@ from mailha.pair.copying import FILES_VANISHED
 from mailha.site import history, model, spare
 from mailha.site.backup import layout
 from mailha.site.backup.layout import DatabaseDump
-from mailha.site.spare import SpareContact, SpareSettings, SpareState
+from mailha.site.spare import RUN_DIRECTORY, SpareContact, SpareSettings, SpareState
 from mailha.status.gather import View
 from mailha.steps.runner import Reporter
 from mailha.sync.selection import ancestors
@@ -47,7 +47,7 @@ LATER_PASSES = 2
 FILTER_OPTIONS = ["--relative", "--filter=+! */", "--from0", "--include-from=-", "--exclude=*"]
 """Enter only the directories that stdin names. Files match the first rule, which saves time."""
 
-MACHINE_FACTS = "/run/mailha/spare/description.json"
+MACHINE_FACTS = f"{RUN_DIRECTORY}/description.json"
 MAX_FACTS_AGE = 3600.0
 
 _FACTS_SOURCES = ("/etc", "/var/lib/dpkg", "/var/lib/rpm/")
@@ -78,6 +78,10 @@ class SpareLink:
         options += ["ConnectTimeout=30", "ServerAliveInterval=15", "ServerAliveCountMax=4"]
         options += [f"UserKnownHostsFile={keys}/known_hosts", f"HostKeyAlias={HOST_ALIAS}"]
         options += ["StrictHostKeyChecking=yes", "UpdateHostKeys=no", "CheckHostIP=no"]
+        # One login serves a whole copy. "ufw limit" would block the sixth within 30 s.
+        machine.files.make_directory(RUN_DIRECTORY, 0o700)
+        options += ["ControlMaster=auto", "ControlPersist=60"]
+        options.append(f"ControlPath={RUN_DIRECTORY}/ssh-{os.getpid()}")
         self.ssh = ["ssh", "-T", "-F", "/dev/null", "-l", "root", "-i", f"{keys}/key"]
         for option in (f"Port={settings.port}", f"HostName={settings.host}", *options):
             self.ssh += ["-o", option]
