@@ -342,6 +342,12 @@ def fault_cases():
             yield pytest.param(name, ["--double"], id=f"two-{name}", marks=pytest.mark.weekly)
 
 
+def moves_out_of_reach(faults):
+    """Return True if a part of the mail can run only on the node that has lost its users."""
+    return bool(re.fullmatch(r"broken:(postfix|mysql\w+|kopano_guard)@bob users:alice",
+                             " ".join(sorted(faults))))
+
+
 @pytest.mark.parametrize("example, faults", list(fault_cases()))
 def test_faults_cause_no_lasting_outage_and_no_double_start(
         machine: Sandbox, loaded: Examples, example: str, faults: List[str]) -> None:
@@ -350,15 +356,15 @@ def test_faults_cause_no_lasting_outage_and_no_double_start(
     The ring loses quorum if two of its four nodes are lost at once. SBD resets a node that has lost
     both the other node and the witness or disk. And if Postfix cannot start, Cyrus moves with it to
     the other node, even if users cannot reach that node. Without the second fault, that is the node
-    where mail arrives.
+    where mail arrives. Kopano's two groups move together in the same way. Apart, they would serve
+    no better, because the database's address is in the network that the other node has lost.
     """
     votes = {"ring": "cyrus-buddies/nodes/corosync-ring.conf",
              "witness": "fencing/nodes/quorum.conf"}.get(example)
     options = ("--corosync", f"/examples/{votes}") if votes else ()
     findings = [finding for finding in proved(machine, loaded[example], *faults, *options)
                 if finding["cause"] not in ("cold-start", "minor", "lingers")
-                and {fault.partition("@")[0] for fault in finding["fault"]}
-                != {"users:alice", "broken:postfix"}]
+                and not all(map(moves_out_of_reach, [finding["fault"], *finding["alike"]]))]
     unfenced = ("power+bmc:", "device:", "midway:power+bmc:", "witness")
     exception = {"ring": "quorum", "sbd": "watchdog", "witness": "witness"}.get(example)
     assert [(finding["story"], sequence) for finding in findings
