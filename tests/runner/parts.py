@@ -212,7 +212,7 @@ def tools() -> list[Job]:
 def weekly() -> list[Job]:
     """Return the jobs for all that `all`, `release` and `tools` leave out.
 
-    A file with a test that is marked `weekly` runs whole, because its tests may build on each other.
+    A file with a `weekly` test runs whole, because its tests may build on each other.
     """
     jobs = []
     for folder in MACHINE_FOLDERS:
