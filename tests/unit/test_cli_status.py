@@ -246,6 +246,19 @@ def test_known_warning_hides_neither_a_new_problem_nor_its_end(pair, monkeypatch
     assert subject.startswith(f"resolved: {OFF}; still open: the mail disk")
 
 
+@pytest.mark.parametrize("minutes, alerts", [(1, []), (15, [OFF])])
+def test_problem_named_as_still_open_gets_an_all_clear(pair, monkeypatch, minutes, alerts):
+    fill(monkeypatch, 30 << 20)
+    pair.minutes(3)
+    pair.show(bob='online="false"')     # a clean shutdown, which has a grace period
+    fill(monkeypatch, 400 << 20)
+    [subject] = pair.minutes(3)
+    assert subject.endswith(f"still open: {OFF}")
+    assert pair.minutes(minutes) == alerts
+    pair.show()
+    assert pair.minutes(3) == [ALL_CLEAR]
+
+
 def test_late_monitor_recovery_causes_no_third_alert(pair, monkeypatch):
     fill(monkeypatch, 0)
     pair.tests = [REFUSED]

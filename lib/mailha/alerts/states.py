@@ -21,6 +21,12 @@ AWAY ranks above WARN so that a missing node triggers a new alert even if a warn
 topic has already been reported.
 """
 
+MENTIONED = 0
+"""The severity in the ledger of a problem that an alert has only named as still open.
+
+Its end causes an all-clear. If it lasts, it still gets an alert of its own.
+"""
+
 REMINDER_INTERVAL = 24 * 3600.0
 """Seconds between reminders about a problem that lasts."""
 
@@ -150,8 +156,12 @@ def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monoton
                              for problem in observation.problems)
     ledger.reported.update((problem.topic, Reported(problem.severity, problem.headline))
                            for problem in new)
-    subject = (new[0].headline if new and not in_reported_outage
-               else _other_subject(ledger, runs, observation, ended, now))
+    if new and not in_reported_outage:
+        subject = new[0].headline
+    elif ended:
+        subject = _announce_end(ledger, observation, ended[0])
+    else:
+        subject = _other_subject(ledger, runs, observation, now)
     if subject or ledger.reported != previously_reported:
         ledger.serial += 1
     if not subject:
@@ -162,15 +172,21 @@ def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monoton
     return Decision(subject, {0: "ok", DANGER: "critical"}.get(worst, "warning"), ended)
 
 
+def _announce_end(ledger: Ledger, observation: RunObservation, headline: str) -> str:
+    """Return the subject for a resolved problem, and record the one that it names as open."""
+    remaining = [problem for problem in observation.problems if not problem.is_fading]
+    if not remaining:
+        return f"all clear: {observation.all_well}"
+    worst = remaining[0]
+    ledger.reported.setdefault(worst.topic, Reported(MENTIONED, worst.headline))
+    return f"resolved: {_short(headline)}; still open: {_short(worst.headline)}"
+
+
 def _other_subject(ledger: Ledger, runs: Sequence[Run], observation: RunObservation,
-                   ended: Sequence[str], now: float) -> str:
-    """Return the subject of an all-clear, a reminder or a fencing notice, or "" if none is due."""
+                   now: float) -> str:
+    """Return the subject of a reminder or a fencing notice, or "" if none is due."""
     ongoing = [problem.headline for problem in observation.problems
                if problem.topic in ledger.reported]
-    if ended:
-        remaining = [problem.headline for problem in observation.problems if not problem.is_fading]
-        return f"resolved: {_short(ended[0])}; still open: {_short(remaining[0])}" if remaining \
-            else f"all clear: {observation.all_well}"
     if ongoing and abs(now - ledger.sent) >= REMINDER_INTERVAL:
         return f"reminder: {ongoing[0]}"
     # A fenced node may be back before two runs have noticed its absence. No problem is reported
