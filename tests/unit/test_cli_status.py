@@ -14,7 +14,7 @@ from cli_machine import call, widest
 from fake_machine import FakeUnit
 from test_cli_check import REFUSED, answer_for_bob, fill, node, proof_result, probed  # noqa: F401
 
-from mailha.alerts import delivery, records
+from mailha.alerts import delivery, records, states
 from mailha.cluster import pacemaker, probes
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
@@ -362,6 +362,23 @@ def test_run_during_a_fencing_does_not_call_for_takeover(pair):
     pair.show(bob='online="false" unclean="true"', active="bob")
     pair.machine.clock.after(60 + 20, lambda: pair.show(bob='online="false"'))
     assert not pair.minutes(1)
+
+
+def test_warning_about_the_mail_does_not_turn_a_fencing_into_an_outage(pair):
+    pair.show(degraded=True)
+    assert len(pair.minutes(3)) == 1 and pair.sent[0].state == "warning"
+    pair.show(bob='online="false" unclean="true"', active="bob")
+    pair.machine.clock.after(60 + 20, lambda: pair.show(bob='online="false"'))
+    assert not pair.minutes(1)
+
+
+@pytest.mark.parametrize("reported", [states.MENTIONED, states.WARN])
+def test_outage_without_an_alert_holds_back_no_other_alert(reported):
+    ledger = states.Ledger(reported={catalog.MAIL: states.Reported(reported, "mail is slow")})
+    stopped = states.Problem(catalog.MAIL, states.DANGER, "stopped", grace=900, is_outage=True)
+    disk = states.Problem("disk", states.WARN, "the disk is nearly full", is_confirmed=True)
+    observation = states.RunObservation([stopped, disk], False, "")
+    assert states.decide(ledger, [], observation, 0, 0).subject == disk.headline
 
 
 def test_joining_standby_does_not_report_an_outage(pair):

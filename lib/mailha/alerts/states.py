@@ -98,6 +98,10 @@ class Ledger:
     fenced: float = 0.0
     reported: dict[str, Reported] = field(default_factory=dict)
 
+    def is_critical(self, topic: str) -> bool:
+        """Return True if the topic was reported as critical."""
+        return topic in self.reported and self.reported[topic].severity == DANGER
+
 
 class RunObservation(NamedTuple):
     """The input from the current run.
@@ -152,7 +156,7 @@ def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monoton
     new = [problem for problem in observation.problems if _is_new(problem, ledger, runs)]
     # Do not distract the administrator during an outage. The alert at its end lists what remains.
     in_reported_outage = any(problem.is_outage and problem not in new
-                             and problem.topic in ledger.reported
+                             and ledger.is_critical(problem.topic)
                              for problem in observation.problems)
     ledger.reported.update((problem.topic, Reported(problem.severity, problem.headline))
                            for problem in new)

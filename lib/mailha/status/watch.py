@@ -70,7 +70,7 @@ def run(machine: Machine, log: Log) -> View | Finding:
         except errors.MailhaError as error:
             log(str(error))
         view = gather.read_view(machine)
-    if settings.has_alerts and catalog.MAIL not in records.read(machine).ledger.reported:
+    if settings.has_alerts and not records.read(machine).ledger.is_critical(catalog.MAIL):
         view = _wait_for_fencing(machine, view)
     report = gather.report(machine, view, settings)
     if settings.has_alerts:
