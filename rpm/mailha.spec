@@ -232,7 +232,7 @@ fi
 %{_mandir}/man8/pacemaker-why.8*
 
 %changelog
-* Sun Jan 03 2027 mailha maintainers <maintainers@mailha.invalid> - 1.4.0-1
+* Mon Jan 04 2027 mailha maintainers <maintainers@mailha.invalid> - 1.4.0-1
 - See CHANGELOG.md.
 
 * Sat Jan 02 2027 mailha maintainers <maintainers@mailha.invalid> - 1.3.0-1
