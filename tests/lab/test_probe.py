@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 import sys
+import time
 
 import pytest
 
@@ -199,7 +200,10 @@ def test_dead_relay_host_is_a_warning_until_mail_leaves(site):
     site.change_postfix("postconf 'relayhost=[127.0.0.1]:2525'")
     site.sh("echo x | sendmail -f anna@example.com far@example.net")
     wait_for("the deferral", lambda: "Connection refused" in site.sh("postqueue -j"))
+    deferred = int(time.time())
     assert failures(site.probe(later=1900)) == [("outgoing", "warning")]
+    # The queue and the log have whole seconds, so only a later second proves the order.
+    wait_for("the next second", lambda: int(time.time()) > deferred)
     site.change_postfix("smtp-sink -u nobody 127.0.0.1:2525 5 </dev/null >/dev/null 2>&1 &")
     wait_for("the relay", lambda: site.sh("ss -Hltn sport = 2525"))
     site.sh("echo x | sendmail -f anna@example.com next@example.net")
