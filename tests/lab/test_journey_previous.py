@@ -41,10 +41,11 @@ MAIL = "systemctl show --property=MainPID --value dovecot postfix@-"
 STATE = "cibadmin -Q -o resources; cat /etc/mailha/bmc-password /etc/mailha/site.json; " \
     "ls /etc/mailha"
 
-# A remote mail server that records the source address of its first client.
+# A remote mail server that records the source address of its first client. The relay for the alerts
+# has port 2525 of the same machine.
 PEER = """
 import socket, sys
-server = socket.create_server((sys.argv[1], 2525), family=socket.AF_INET6 if ":" in sys.argv[1]
+server = socket.create_server((sys.argv[1], 2526), family=socket.AF_INET6 if ":" in sys.argv[1]
                               else socket.AF_INET)
 open("/tmp/listening", "w").close()
 open("/tmp/source", "w").write(server.accept()[1][0])
@@ -125,6 +126,13 @@ def finish_way_back(lab, traffic, relay):
     sh(lab, node, f"{fault}; systemctl start mailha-watch.service")
     wait_for("the alert", lambda: "451 4.7.1" in " ".join(relay.subjects()))
     sh(lab, node, repair)
+
+    def has_reported_the_end():
+        sh(lab, node, "systemctl start mailha-watch.service")
+        return relay.subjects()[-1].startswith(("all clear", "resolved: mail is refused"))
+
+    # Until then, the same fault in a later stage would cause no alert.
+    wait_for("the all-clear", has_reported_the_end, timeout=600)
     traffic.flows("after the way back")
     traffic.wait_for_all()
 
@@ -161,7 +169,7 @@ def source_of_mail(lab, node, peer):
     wait_for("the peer", lambda: not lab.client("ls", "/tmp/listening", check=False).returncode)
     out = "-c /etc/postfix-out"
     sh(lab, node, f"postsuper {out} -d ALL; postconf {out} -e defer_transports= "
-       f"'relayhost=[{'ipv6:' if ':' in peer else ''}{peer}]:2525'; "
+       f"'relayhost=[{'ipv6:' if ':' in peer else ''}{peer}]:2526'; "
        # A reload is not used, because master must have read the addresses already.
        "kill $(pgrep -P $(cat /var/spool/postfix-out/pid/master.pid)); "
        "echo x | sendmail far@elsewhere.example")
