@@ -13,10 +13,10 @@ from bare_machines import install_again, wait_for_end_of_fencing
 from dovecot_site import PASSWORD
 from drbd_pair import (USER, VOLUME, file_system, set_up, shows, single_server,
                        slow_down_operations, volumes)
-from journeys import messages_to, reboot_active_node, succeed, switch_over
+from journeys import messages_to, reboot_active_node, repeat_until_success, succeed, switch_over
 from ledger import book
 from mailha.cluster.drbd_handler import FENCING_TIMEOUT, POWERED_OFF
-from mirrored import active, other, replace, task, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, active, other, replace, task, wait_for_both_copies
 from newer_packages import add_repository, boots, finish, packages, publish
 from whole_sites import sh, succeeds, words
 
@@ -44,6 +44,12 @@ def traffic(lab):
 def node(lab, traffic):
     """The active node of a pair that receives messages, once both copies are up to date."""
     return wait_for_both_copies(lab)
+
+
+def wait_until_tasks_are_allowed(lab):
+    """After a node's return, the monitor of config-sync may still report it as unreachable."""
+    node = wait_for_both_copies(lab)
+    repeat_until_success(lab, node, "switchover", "--dry-run", timeout=LONG_TIMEOUT)
 
 
 def test_setup_creates_a_mirrored_pair(lab):
@@ -153,7 +159,7 @@ def test_split_brain_after_a_power_cut_loses_no_message(lab, node, traffic):
     assert runbooks.run(lab, node, "save", MANUAL).split()[-1] == "saved"
     runbooks.run(lab, node, "discard", MANUAL)
     runbooks.run(lab, survivor, "reconnect", MANUAL)
-    wait_for_both_copies(lab)
+    wait_until_tasks_are_allowed(lab)
     switch_over(lab, traffic, node)
     assert len(traffic.missing()) >= 8
     runbooks.run(lab, node, "import", MANUAL, TIME=since)
@@ -189,6 +195,7 @@ def test_update_reboots_both_nodes(lab, node, traffic):
     before = boots(lab)
     add_repository(lab)
     publish(lab, "corosync")
+    wait_until_tasks_are_allowed(lab)
     assert task(lab, other(lab, node), "update", "--yes").returncode == 3
     finish(lab)
     assert wait_for_both_copies(lab) == other(lab, node)
