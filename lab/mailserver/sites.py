@@ -128,6 +128,9 @@ POSTFIX_UNIT = "$(systemctl show --property=Type postfix | grep -q oneshot " \
     "&& echo postfix@- || echo postfix)"
 """Shell text for the unit of Postfix's default instance. Debian 13 has renamed it."""
 
+POSTFIX_OUT_UNIT = f"postfix@$([ {POSTFIX_UNIT} = postfix ] && echo out || echo postfix-out)"
+"""The same for the instance postfix-out."""
+
 TOWN = f"""
 {_POSTFIX}
 {INSTALL} cron postfix dovecot-imapd dovecot-lmtpd dovecot-sieve opendkim redis-server postsrsd
@@ -197,8 +200,7 @@ chmod 755 /opt/notices/run
 printf '[Service]\\nExecStart=/opt/notices/run\\n[Install]\\nWantedBy=multi-user.target\\n' \\
     >/etc/systemd/system/notices.service
 echo '* * * * * root hostname >/var/lib/notices/job' >/etc/cron.d/notices
-[ {POSTFIX_UNIT} = postfix ] && instance=out || instance=postfix-out
-systemctl enable --quiet --now notices postfix@$instance
+systemctl enable --quiet --now notices {POSTFIX_OUT_UNIT}
 systemctl restart opendkim postsrsd dovecot {POSTFIX_UNIT}
 """
 """Postfix and Dovecot with virtual users, and parts that their settings do not reveal."""

@@ -6,6 +6,7 @@ import json
 import pytest
 from conftest import SUITE, keep
 from dovecot_node import Node
+from mailserver.sites import POSTFIX_OUT_UNIT
 
 pytestmark = pytest.mark.each_debian
 
@@ -30,14 +31,11 @@ RESTART = {
     "doveadm service status",
 }
 
-# From Debian 13 on, the unit's name lacks the prefix of the instance.
-SECOND_UNIT = "postfix@postfix-out" if SUITE in ("bullseye", "bookworm") else "postfix@out"
-
 SECOND_POSTFIX = f"""
 postmulti -e init; postmulti -I postfix-out -e create; postmulti -i postfix-out -e enable
 postconf -c /etc/postfix-out master_service_disable=smtp/inet
 echo '2526 inet n - n - - smtpd' >>/etc/postfix-out/master.cf
-systemctl start {SECOND_UNIT}
+systemctl start {POSTFIX_OUT_UNIT}
 """
 
 
@@ -122,7 +120,7 @@ def test_port_of_a_second_postfix_is_no_conflict(alice):
     assert alice.sh("ss -Hltn sport = 2526") and problems(alice) == []
     alice.sh("echo 'smpts inet n - n - - smtpd' >>/etc/postfix-out/master.cf")
     [problem] = problems(alice)
-    alice.sh(f"systemctl stop {SECOND_UNIT}; cp -a /root/postfix /etc")
+    alice.sh(f"systemctl stop {POSTFIX_OUT_UNIT}; cp -a /root/postfix /etc")
     assert "smpts" in problem["reason"] and "/etc/postfix-out/master.cf" in problem["remedy"]
 
 
