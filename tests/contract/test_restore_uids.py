@@ -167,6 +167,12 @@ def add(machine, *subjects, folder="INBOX"):
     return json.loads(machine.sh(f"python3 /root/client {folder} {' '.join(subjects)}"))
 
 
+def wait_for_later_uidvalidity(machine, *folders):
+    """Wait until the time in seconds, as a new UIDVALIDITY, is above those of the folders."""
+    latest = max(folder["UIDVALIDITY"] for folder in folders)
+    machine.sh(f"await '[ $(date +%s) -gt {latest} ]'")
+
+
 def test_new_message_gets_no_known_uid(store):
     add(store, "saved")
     add(store, "saved", folder="Unchanged")
@@ -216,9 +222,10 @@ def test_gap_does_not_slow_each_search_of_cyrus(cyrus):
 
 def test_deleted_mailbox_continues_after_a_gap(dovecot):
     start_dovecot(dovecot, "maildir")
-    add(dovecot, "saved")
+    saved = add(dovecot, "saved")
     dovecot.sh("save; rm -r /mail/anna")
-    add(dovecot, "in-another-inbox")
+    wait_for_later_uidvalidity(dovecot, saved)
+    assert add(dovecot, "in-another-inbox")["UIDVALIDITY"] != saved["UIDVALIDITY"]
     assert "warning" not in dovecot.restore("pair")
     dovecot.sh("find /mail/anna -name 'dovecot.index*' -delete")  # as administrators do
     assert add(dovecot, "new")["uids"]["new"] > MIN_UID_GAP
@@ -245,6 +252,7 @@ def test_manual_renumbers_the_folders_that_the_plan_warns_of(dovecot):
     dovecot.sh("save")
     known = [add(dovecot, "lost", folder=folder) for folder in ("INBOX", "Other")]
     assert "finds no folder of Dovecot or Cyrus" in dovecot.restore("pair")
+    wait_for_later_uidvalidity(dovecot, *known)
     dovecot.sh(documented("uid-validity").replace("anna@example.org", "anna"))
     now = [add(dovecot, "new", folder=folder) for folder in ("INBOX", "Other")]
     assert all(new["UIDVALIDITY"] > old["UIDVALIDITY"] for new, old in zip(now, known))
