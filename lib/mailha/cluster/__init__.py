@@ -6,6 +6,7 @@ group, and lets the group start only if the other nodes can be fenced. "The witn
 device: corosync-qnetd on a third machine.
 
 cib           the configuration: nodes, resources, and the values that a setting can have
+secrets       the values that `cibsecret` keeps outside the CIB
 status        the state of nodes and operations in a CIB
 constraints   which resources start after others, and which need the same node
 quorum        the quorum settings in corosync.conf, and the current votes
