@@ -154,6 +154,16 @@ def test_devices_that_fence_the_wrong_node_are_found(sandbox: Sandbox) -> None:
         "data wrong-node", "service minority"}
 
 
+def test_device_whose_node_depends_on_a_rule_is_an_assumption(sandbox: Sandbox) -> None:
+    device = """primitive bmc stonith:fence_ipmilan \\
+        params 2: rule #uname eq alice ip=192.0.2.2 pcmk_host_list=bob \\
+        params 1: ip=192.0.2.1 pcmk_host_list=alice pcmk_delay_max=5s
+    """
+    document = prove(sandbox, NODES + DATABASE + DEFAULTS + device.rstrip() + "\n", code=None)
+    assert "wrong-node" not in [finding["cause"] for finding in document["findings"]]
+    assert "the rule for pcmk_host_list of bmc is right" in document["assumed"]
+
+
 def test_restart_caused_by_a_returning_node_is_found(sandbox: Sandbox) -> None:
     assert dangers(sandbox, NODES + WITHOUT_INTERLEAVE + STRIP + DEFAULTS) == {"service restarts"}
 

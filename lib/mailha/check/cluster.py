@@ -12,6 +12,7 @@ from mailha.check.node import Facts
 from mailha.check.power import PowerReading
 from mailha.cluster import quorum, stonith
 from mailha.cluster.cib import Cib, boolean, property_values
+from mailha.cluster.devices import HiddenAddresses
 from mailha.cluster.pacemaker import Status
 from mailha.cluster.quorum import QuorumVotes
 from mailha.node.machine import Machine
@@ -44,6 +45,7 @@ class Situation:
     routed: the addresses that a command moves.
     pause: the pause of the monitors on this node, by `mailha run`.
     replacement: an unfinished `mailha replace` on this node.
+    hidden_addresses: the addresses of the fencing devices that are in `cibsecret`.
     """
 
     here: str
@@ -62,6 +64,7 @@ class Situation:
     routed: Sequence[RoutedAddress] = ()
     pause: MonitorPause | None = None
     replacement: Replacement | None = None
+    hidden_addresses: HiddenAddresses = field(default_factory=dict, repr=False)
 
     @functools.cached_property
     def service(self) -> MailService | None:

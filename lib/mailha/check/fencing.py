@@ -8,7 +8,9 @@ from typing import Iterator
 
 from mailha.check.cluster import Situation
 from mailha.cluster.cib import all_resources, is_zero, property_values
-from mailha.cluster.devices import devices, hosts_of_map, shared_addresses, unknown_node_warnings
+from mailha.cluster.device_parameters import fence_resources, unknown_error, unknown_names
+from mailha.cluster.devices import (devices, hosts_of_map, shared_addresses, unknown_node_warnings,
+                                    unknown_target_warnings)
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 
@@ -19,6 +21,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield findings about fencing."""
     yield from _fencing_guard_verdict(situation)
     yield from _failed_devices(situation)
+    yield from _unknown_values(situation)
     yield from _wrong_node_names(situation)
     yield from _shared_address(situation)
     yield from _fence_race(situation)
@@ -40,11 +43,43 @@ def _fencing_guard_verdict(situation: Situation) -> Iterator[Finding]:
         yield Finding(catalog.FENCING_BROKEN, CRITICAL, verdict.reason,
                       "If that node fails, no other node can take over, and users get no mail.",
                       verdict.remedy)
-    elif verdict.warning is not None \
-            and "can fence nothing" not in verdict.warning.reason:      # see _wrong_node_names()
+    elif verdict.warning is not None and not _has_own_rule(situation, verdict.warning.reason):
         yield Finding(catalog.FENCING_UNRELIABLE, WARNING, verdict.warning.reason,
                       "A running node could be treated as off, or a dead node as running.",
                       verdict.warning.remedy)
+
+
+def _has_own_rule(situation: Situation, reason: str) -> bool:
+    """Return True if _wrong_node_names() or _unknown_values() reports a warning of the guard."""
+    warnings = [*unknown_node_warnings(situation.cib), *unknown_target_warnings(situation.cib)]
+    return reason in [warning.reason for warning in warnings]
+
+
+def _unknown_values(situation: Situation) -> Iterator[Finding]:
+    """Yield the devices that the other rules cannot judge, because a value is unknown."""
+    for resource in fence_resources(situation.cib):
+        names = unknown_names(situation.cib, resource)
+        if names:
+            error = unknown_error(resource, names)
+            yield Finding(catalog.FENCE_UNKNOWN, WARNING, error.reason,
+                          "A wrong value would show only when a node must be fenced.", error.remedy)
+
+
+def find_unusable_secrets(situation: Situation) -> Iterator[Finding]:
+    """Yield the nodes that lack a secret of a device with which they would fence another node.
+
+    Pacemaker may not have noticed: its fencer keeps a secret that it has once read.
+    """
+    configured = devices(situation.cib)
+    for node, facts in situation.facts.items():
+        peers = [member.name for member in situation.cib.members() if member.name != node]
+        for name, reason in facts.fence_secrets.items():
+            if name in configured and any(map(configured[name].may_fence, peers)):
+                yield Finding(
+                    catalog.FENCE_SECRET, WARNING, f"{node} cannot fence with '{name}': {reason}",
+                    "Pacemaker refuses the device there, at the latest after its next restart. "
+                    f"Then {node} may be unable to take over.",
+                    "run 'cibsecret sync' on a node that has the secret, or 'cibsecret set'", node)
 
 
 def _failed_devices(situation: Situation) -> Iterator[Finding]:
@@ -83,7 +118,7 @@ def _wrong_node_names(situation: Situation) -> Iterator[Finding]:
 
 def _shared_address(situation: Situation) -> Iterator[Finding]:
     """Yield each pair of devices that use the same BMC to fence different nodes."""
-    for first, second, address in shared_addresses(situation.cib):
+    for first, second, address in shared_addresses(situation.cib, situation.hidden_addresses):
         yield Finding(
             catalog.FENCE_ADDRESS_TWICE, CRITICAL,
             f"'{first}' and '{second}' fence different nodes through the same address, {address}",
@@ -98,11 +133,11 @@ def _fence_race(situation: Situation) -> Iterator[Finding]:
     if len(situation.cib.members()) != 2 or len(configured) < 2 or situation.votes.device_votes \
             or situation.votes.tie_breaker:
         return
-    delay = property_values(situation.cib, "priority-fencing-delay")
-    if any(value and not is_zero(value) for value in delay) or any(
-            resource.value(name) and not is_zero(resource.value(name))
-            for resource in all_resources(situation.cib) if resource.identifier in configured
-            for name in _DELAY_PARAMETERS):
+    delays = property_values(situation.cib, "priority-fencing-delay")
+    for resource in all_resources(situation.cib):
+        if resource.identifier in configured:
+            delays = delays.union(*map(resource.values, _DELAY_PARAMETERS))
+    if any(value and not is_zero(value) for value in delays):
         return
     yield Finding(
         catalog.FENCE_RACE, WARNING, "no fencing delay is configured for either node",
@@ -131,11 +166,13 @@ def _tested_nodes(situation: Situation) -> set[str]:
     nodes = set()
     for line in situation.tested_devices.lower().splitlines():
         node, *tested_words = line.split()
-        required = {word for resource in all_resources(situation.cib)
-                    if resource.identifier in configured
-                    and configured[resource.identifier].may_fence(node)
-                    for word in (resource.value("ip").lower(), hosts_of_map(
-                        resource.value("pcmk_host_map").lower()).get(node, ""))}
+        required: set[str] = set()
+        for resource in all_resources(situation.cib):
+            name = resource.identifier
+            if name in configured and configured[name].may_fence(node):
+                address = situation.hidden_addresses.get(name, {}).get("ip", resource.value("ip"))
+                plugs = hosts_of_map(resource.value("pcmk_host_map").lower())
+                required.update((address.lower(), plugs.get(node, "")))
         if required - {""} and required <= {"", *tested_words}:
             nodes.add(node)
     return nodes

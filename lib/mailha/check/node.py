@@ -147,6 +147,7 @@ class Facts:
     selinux: see mailha.check.selinux.
     reach, banned: see mailha.site.reach; the nodes' addresses that fail2ban has banned here.
     sync, outdated: see mailha.check.config_sync.
+    fence_secrets: for each fencing device, why Pacemaker cannot load its secrets here.
     unknown: the checks that could not be done.
     """
 
@@ -196,6 +197,7 @@ class Facts:
     reach: Reach = field(default_factory=Reach)
     banned: list[str] = field(default_factory=list)
     last_run: dict[str, str] = field(default_factory=dict)
+    fence_secrets: dict[str, str] = field(default_factory=dict)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:

@@ -13,9 +13,11 @@ from typing import Iterator, NamedTuple, Sequence
 
 from mailha.cluster import pacemaker, power
 from mailha.cluster.cib import Cib
+from mailha.cluster.device_parameters import ValueUnknown
 from mailha.cluster.devices import Device, devices
 from mailha.cluster.fence_agents import PLUG
 from mailha.cluster.pacemaker import Status
+from mailha.cluster.secrets import SecretUnusable
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, WARNING, Finding
@@ -55,7 +57,7 @@ def read(machine: Machine, cib: Cib, here: str, status: Status, seconds: float
                if power.can_be_read(device) and not device.is_stopped
                for node in status.online if _is_for(device, node)]
 
-    def query(pair: tuple[Device, str]) -> PowerReading:
+    def query(pair: tuple[Device, str]) -> PowerReading | None:
         device, node = pair
         try:
             is_on = power.is_on(machine, cib, device, node,
@@ -65,13 +67,15 @@ def read(machine: Machine, cib: Cib, here: str, status: Status, seconds: float
                 is_on = node not in pacemaker.status(machine, seconds).online \
                     or power.is_on(machine, cib, device, node, seconds)
             return PowerReading(device.name, node, is_on)
+        except (ValueUnknown, SecretUnusable, errors.NotRoot):
+            return None         # the device was not asked, and check/fencing.py reports why
         except errors.MailhaError as error:
             return PowerReading(device.name, node, True, error.reason)
 
     if not queries:
         return []
     with ThreadPoolExecutor(len(queries)) as executor:
-        return list(executor.map(query, queries))
+        return [reading for reading in executor.map(query, queries) if reading]
 
 
 def _is_for(device: Device, node: str) -> bool:

@@ -18,6 +18,8 @@ from mailha.cluster import pacemaker, probes, quorum, stonith, witness
 from mailha.cluster import cib as cibs
 from mailha.cluster.cib import Cib, CibUnreadable, read
 from mailha.cluster.update_labels import REJOIN_REMEDY
+from mailha.cluster.device_parameters import unusable_secrets
+from mailha.cluster.devices import hidden_addresses
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, LEVELS, Finding
@@ -94,8 +96,14 @@ def local_facts(machine: Machine) -> Facts:
     facts = collect(machine, cib, name, mailha.__version__)
     config_sync.confirm(machine, facts.sync)
     facts.outdated = config_sync.collect_outdated(machine, cib)
+    _add_fence_secrets(machine, cib, facts)
     facts.time = machine.clock.wall()       # the other node compares it with its own clock
     return facts
+
+
+def _add_fence_secrets(machine: Machine, cib: Cib, facts: Facts) -> None:
+    with errors.recorded_in(facts.unknown):
+        facts.fence_secrets = unusable_secrets(machine, cib)
 
 
 def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
@@ -211,12 +219,15 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
     status = probes.status_after_probes(machine, timeout, wait if mail_servers(cib) else 0)
     facts = collect_quickly(machine, cib, here) if quick \
         else collect(machine, cib, here, mailha.__version__)
+    if not quick:
+        _add_fence_secrets(machine, cib, facts)
     situation = Situation(here, cib, status, {here: facts},
                           corosync=machine.files.edited_text(stonith.COROSYNC),
                           tested_devices=machine.files.edited_text(TESTED_DEVICES),
                           routed=read_routed(machine, cib, status),
                           pause=monitor_pause.read(machine),
-                          replacement=unfinished_replacement(machine))
+                          replacement=unfinished_replacement(machine),
+                          hidden_addresses=hidden_addresses(machine, cib))
     try:
         situation.links = cluster.links(machine, timeout)
         if situation.votes.device_votes or watchdog.sbd_devices(cib):
@@ -264,6 +275,7 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                        *selinux.find_problems({node: facts.selinux
                                                for node, facts in situation.facts.items()}),
                        *power.find_problems(situation.power, situation.here, situation.status),
+                       *fencing.find_unusable_secrets(situation),
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
                        *clients.find_problems(situation.cib, {
                            node: facts.clients for node, facts in situation.facts.items()}),

@@ -17,6 +17,7 @@ probes        that state after a cleanup, once Pacemaker has probed the resource
 update_labels how `mailha update` labels its temporary changes
 fence_agents  each fence agent's method, and whether its success proves that the node is off
 devices       which fencing device fences which node
+device_parameters  the values that Pacemaker passes to a fence agent
 power         calls a fence agent to read the power state or to power off
 watchdog      the settings of sbd and of the witness, and the rules for them
 absence       verifies that a node is off after fencing by its watchdog

@@ -8,12 +8,14 @@ without powering anything off.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from typing import Collection, Iterator, Mapping, NamedTuple
 
-from mailha.cluster import pacemaker, watchdog
+from mailha.cluster import device_parameters, pacemaker, secrets, watchdog
 from mailha.cluster.cib import (Cib, CibNode, Resource, all_resources, boolean, is_zero,
                                 property_values, renamed_property_values)
+from mailha.cluster.device_parameters import ADDRESS
 from mailha.cluster.fence_agents import BMC_DEVICE, PLUG, FencingMethod, method_of
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -29,6 +31,9 @@ PAUSE = 1.0
 WATCHDOG_AGENT = "fence_watchdog"
 """The pseudo-agent whose only purpose is to list the nodes that use diskless SBD."""
 
+HiddenAddresses = Mapping[str, Mapping[str, str]]
+"""Values by device and parameter. They must not appear in any output."""
+
 _CHARACTER_CLASSES = {
     "alpha": "a-zA-Z", "digit": "0-9", "alnum": "a-zA-Z0-9", "lower": "a-z", "upper": "A-Z",
     "xdigit": "0-9a-fA-F", "space": r"\s", "blank": r" \t", "punct": r"!-/:-@\[-`{-~"}
@@ -41,7 +46,8 @@ class Device(NamedTuple):
     name: the resource id.
     agent: the fence agent, such as "fence_ipmi".
     nodes: the nodes that it fences, in lower case; None if the configuration does not list them.
-    node: the 'node' parameter in lower case if the agent fences only one node, otherwise "".
+    node: the 'node' parameter in lower case if the agent fences only one node, and the CIB
+        shows the value; otherwise "".
     is_stopped: True if the administrator has disabled the device.
     """
 
@@ -73,6 +79,8 @@ def devices(cib: Cib) -> dict[str, Device]:
         standard, _, agent = resource.agent.partition(":")
         if standard.lower() == "stonith" and agent != WATCHDOG_AGENT:
             node = resource.value("node").lower() if method_of(agent).one_node else ""
+            if node == secrets.PLACEHOLDER:
+                node = ""
             by_name[resource.identifier] = Device(
                 resource.identifier, agent, _nodes_of(resource), node, resource.is_stopped)
     return by_name
@@ -93,27 +101,56 @@ def hosts_of_map(text: str) -> dict[str, str]:
             for words in [re.split("[=:]", entry, maxsplit=1)]}
 
 
-def shared_addresses(cib: Cib) -> Iterator[tuple[str, str, str]]:
-    """Yield each pair of devices that use the same BMC for different nodes, with its address."""
+def shared_addresses(cib: Cib, hidden: HiddenAddresses = {}) -> Iterator[tuple[str, str, str]]:
+    """Yield each pair of devices that use the same BMC for different nodes, with its address.
+
+    A device is left out if its address is unknown; see device_parameters.unknown_names().
+
+    hidden: the result of hidden_addresses().
+    """
     by_name = devices(cib)
     by_address: dict[tuple[str, ...], str] = {}
     for resource in all_resources(cib):
         name = resource.identifier
-        address = next(filter(None, map(resource.value, ("ip", "ipaddr", "hostname"))), "")
-        if name not in by_name or not address or by_name[name].method.kind != BMC_DEVICE:
+        if name not in by_name or by_name[name].method.kind != BMC_DEVICE:
             continue
-        first = by_address.setdefault((address, *_machine_selectors(resource, by_name[name])), name)
+        values = {**resource.parameters(), **hidden.get(name, {})}
+        parameter = next((parameter for parameter in ADDRESS if parameter in values), "")
+        selectors = _machine_selectors(by_name[name])
+        machine = tuple(values.get(selector, "") for selector in (parameter, *selectors))
+        has_rule = any(len(resource.values(selector)) > 1 for selector in selectors)
+        if not parameter or has_rule or secrets.PLACEHOLDER in machine:
+            continue
+        first = by_address.setdefault(machine, name)
         nodes, first_nodes = by_name[name].nodes, by_name[first].nodes
         if nodes and first_nodes and nodes.isdisjoint(first_nodes):
-            yield first, name, address
+            is_hidden = any(parameter in hidden.get(device, {}) for device in (first, name))
+            yield first, name, "which is in cibsecret" if is_hidden else values[parameter]
 
 
-def _machine_selectors(resource: Resource, device: Device) -> Iterator[str]:
-    """Yield the parameter values that tell apart several machines at the same device address."""
-    for parameter in (*device.method.addressed_by, *device.method.chosen_by):
-        yield resource.value(parameter)
+def _machine_selectors(device: Device) -> list[str]:
+    """Return the parameters that tell apart several machines at the same device address."""
+    selectors = [*device.method.addressed_by, *device.method.chosen_by]
     if set(PLUG) <= set(device.method.chosen_by):
-        yield resource.value("pcmk_host_map")       # Pacemaker takes the plug from it
+        selectors.append("pcmk_host_map")       # Pacemaker takes the plug from it
+    return selectors
+
+
+def hidden_addresses(machine: Machine, cib: Cib) -> HiddenAddresses:
+    """Return the parts of the devices' addresses that are in `cibsecret`, and can be read here."""
+    by_name = devices(cib)
+    hidden: dict[str, dict[str, str]] = {}
+    for resource in all_resources(cib):
+        name = resource.identifier
+        if name not in by_name:
+            continue
+        for parameter in (*ADDRESS, *_machine_selectors(by_name[name])):
+            if resource.value(parameter) == secrets.PLACEHOLDER:
+                # device_parameters.unusable_secrets() reports the errors.
+                with contextlib.suppress(errors.MailhaError):
+                    value = secrets.read(machine, name, parameter)
+                    hidden.setdefault(name, {})[parameter] = value
+    return hidden
 
 
 # Which devices would be used for a node
@@ -237,6 +274,17 @@ def unknown_node_warnings(cib: Cib) -> list[errors.Degraded]:
             f"'{' '.join(sorted(names))}', which is not a node of this cluster",
             remedy="use the node name that 'crm_node --list' prints")
                for parameter, names in named.items() if names and valid_names.isdisjoint(names)]
+    return warnings
+
+
+def unknown_target_warnings(cib: Cib) -> list[errors.Degraded]:
+    """Return a warning for each device of which the CIB does not show the nodes."""
+    warnings = []
+    for resource in device_parameters.fence_resources(cib):
+        names = [name for name in device_parameters.TARGETS if len(resource.values(name)) > 1]
+        if names:
+            error = device_parameters.unknown_error(resource, names)
+            warnings.append(errors.Degraded(error.reason, remedy=error.remedy))
     return warnings
 
 

@@ -3,11 +3,14 @@
 
 from __future__ import annotations
 
-from mailha.cluster import fence_agents
-from mailha.cluster.cib import Cib, Resource, all_resources
+import os
+from typing import Mapping
+
+from mailha.cluster import device_parameters, fence_agents
+from mailha.cluster.cib import Cib
 from mailha.cluster.devices import Device, hosts_of_map
 from mailha.common import errors
-from mailha.node.commands import ChildResult
+from mailha.node.commands import ChildFailed, ChildResult, exit_error
 from mailha.node.machine import Machine
 
 _KINDS_THAT_CUT_POWER = (fence_agents.BMC_DEVICE, fence_agents.POWER, fence_agents.MANAGER)
@@ -53,26 +56,41 @@ def responds(machine: Machine, cib: Cib, device: Device, timeout: float) -> bool
 
 def _call_agent(machine: Machine, cib: Cib, device: Device, node: str, action: str, timeout: float
                 ) -> ChildResult:
-    resource = next(resource
-                    for resource in all_resources(cib) if resource.identifier == device.name)
-    return machine.children.run([f"/usr/sbin/{device.agent}"], timeout=timeout,
-                                stdin=_agent_input(resource, device, node, action).encode(),
-                                accept=(0, EXIT_CODE_OFF) if action == "status" else (0,))
+    parameters = device_parameters.read(machine, cib, device.name)
+    text = _agent_input(parameters.values, device, node, action)
+    try:
+        return machine.children.run([f"/usr/sbin/{device.agent}"], timeout=timeout,
+                                    stdin=os.fsencode(text),
+                                    accept=(0, EXIT_CODE_OFF) if action == "status" else (0,))
+    except ChildFailed as error:
+        if error.exit_code is None or not parameters.hidden:
+            raise
+        output = os.fsencode(parameters.mask(os.fsdecode(error.stderr or error.stdout)))
+        raise exit_error(error.command, ChildResult(error.exit_code, stderr=output)) from None
 
 
-def _agent_input(resource: Resource, device: Device, node: str, action: str) -> str:
+def _agent_input(parameters: Mapping[str, str], device: Device, node: str, action: str) -> str:
     """Return the text that Pacemaker passes to a fence agent on stdin.
 
     node: the target; "" if the action has none.
     """
-    parameters = resource.parameters()
     settings = {name: value for name, value in parameters.items() if not name.startswith("pcmk_")}
     settings["action"] = action
     if node:
         settings["nodename"] = node
-    if node and fence_agents.PLUG[0] in device.method.chosen_by \
-            and settings.keys().isdisjoint(fence_agents.PLUG):
+    argument = _host_argument(parameters, device)
+    if node and argument:
         plugs = hosts_of_map(parameters.get("pcmk_host_map", ""))
-        settings[fence_agents.PLUG[0]] = next(
-            (plug for name, plug in plugs.items() if name.lower() == node.lower()), node)
+        settings.setdefault(argument, next(
+            (plug for name, plug in plugs.items() if name.lower() == node.lower()), node))
     return "".join(f"{name}={value}\n" for name, value in settings.items())
+
+
+def _host_argument(parameters: Mapping[str, str], device: Device) -> str:
+    """Return the parameter in which Pacemaker names the target's machine; "" if there is none."""
+    configured = parameters.get("pcmk_host_argument", "")
+    if configured:
+        return "" if configured.lower() == "none" else configured
+    takes_plug = fence_agents.PLUG[0] in device.method.chosen_by
+    has_plug = any(name in parameters for name in fence_agents.PLUG)
+    return fence_agents.PLUG[0] if takes_plug and not has_plug else ""

@@ -175,6 +175,7 @@ def check_fencing(machine: Machine, cib: Cib, node: str, resource: str, timeout:
             warnings.append(errors.Degraded(reason, remedy=remedy))
     warnings += devices.unknown_node_warnings(cib)
     warnings += _takeover_warnings(cib, node, failed) if peers else []
+    warnings += devices.unknown_target_warnings(cib)
     return FencingVerdict(names, warning=warnings[0] if warnings else None)
 
 

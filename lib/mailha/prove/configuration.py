@@ -13,9 +13,10 @@ from xml.etree.ElementTree import Element
 from mailha.cluster import constraints
 from mailha.cluster.cib import (INFINITY, Cib, Resource, all_resources, boolean, is_zero,
                                 knows_new_names, only_value, property_values, score)
+from mailha.cluster.device_parameters import ADDRESS, TARGETS, fence_resources
 from mailha.cluster.devices import (Device, devices, has_watchdog, hosts_of_map, levels,
                                     uses_watchdog)
-from mailha.cluster.fence_agents import WATCHDOG
+from mailha.cluster.fence_agents import PLUG, WATCHDOG
 from mailha.cluster.quorum import Quorum
 from mailha.cluster.stonith import fencing_disabled, fencing_option
 from mailha.common import errors
@@ -161,6 +162,7 @@ class ProvedConfiguration:
         self.levels = {name: levels(self.model, remote.describe(self.model, name))
                        for name in self.all_nodes}
         self.resources = self._build_resources()
+        self.unknown_devices = self._find_unknown_devices()
         self._add_missing_witness()
         self.ignores_quorum = property_values(self.model, "no-quorum-policy") == {"ignore"}
         self.start_failure_is_fatal = self._is_on_by_default("start-failure-is-fatal")
@@ -273,6 +275,16 @@ class ProvedConfiguration:
             ElementTree.SubElement(options, "nvpair", id="prove-have-watchdog",
                                    name="have-watchdog", value="true")
             self.assumed.append("each node has a watchdog, and SBD is running")
+
+    def _find_unknown_devices(self) -> set[str]:
+        """Return the fence devices whose nodes or machine depend on a rule, and note each."""
+        unknown = set()
+        for resource in fence_resources(self.model):
+            names = [name for name in (*TARGETS, *ADDRESS, *PLUG) if len(resource.values(name)) > 1]
+            if names:
+                unknown.add(resource.identifier)
+                self.assumed.append(f"the rule for {names[0]} of {resource.identifier} is right")
+        return unknown
 
     def _add_missing_witness(self) -> None:
         """Assume a quorum device if corosync.conf is unknown and the CIB seems to rely on one.

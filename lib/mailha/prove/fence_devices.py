@@ -64,6 +64,8 @@ def _find_devices_for_wrong_node(configuration: ProvedConfiguration) -> Iterator
     """Find devices that can power off only one machine, but that Pacemaker uses for several."""
     problem_by_device = {}
     for device in configuration.devices:
+        if device.name in configuration.unknown_devices:
+            continue
         # A node does not fence itself, so a device that may run on one node only does not count as
         # a device for that node.
         targets = [node for node in configuration.machines

@@ -10,7 +10,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Sequence
 
-from mailha.cluster.cib import all_resources
+from mailha.cluster import device_parameters
+from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import CommandFailed, Node
@@ -26,6 +27,21 @@ NEW_PASSWORD_SUFFIX = ".next"
 """The suffix of a second password script, which holds the new password until it is in use."""
 
 CERTIFICATE = "certificate_sha256"
+
+
+def why_untestable(cib: Cib) -> str:
+    """Return why a FencingDevice lacks a value that Pacemaker passes to its agent, or "".
+
+    A test of that device would be a failed login.
+    """
+    for resource in all_resources(cib):
+        if resource.standard != "stonith":
+            continue
+        for name in device_parameters.secret_names(cib, resource):
+            return f"{name} of '{resource.identifier}' is in cibsecret"
+        for name in device_parameters.unknown_login_names(cib, resource):
+            return f"{name} of '{resource.identifier}' depends on a rule, or is set twice"
+    return ""
 
 
 def nodes_of(pair: Pair, device: FencingDevice) -> tuple[Node, Node]:

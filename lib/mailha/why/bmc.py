@@ -13,8 +13,8 @@ import json
 from datetime import datetime
 from typing import Any, Iterator, Mapping, NamedTuple
 
-from mailha.cluster import fence_agents
-from mailha.cluster.cib import Cib, all_resources
+from mailha.cluster import device_parameters, fence_agents
+from mailha.cluster.cib import Cib
 from mailha.cluster.devices import devices
 from mailha.common import errors
 from mailha.fencing import secrets
@@ -80,7 +80,7 @@ def events(machine: Machine, cib: Cib, node: str) -> list[BmcEvent]:
 def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
     """Read a node's BMC. This function forks, so do not call it from a thread.
 
-    Raises errors.Failed.
+    Raises errors.Failed, or errors.NotRoot.
     """
     device = next((device for device in devices(cib).values()
                    if device.method.kind == fence_agents.BMC_DEVICE and device.may_fence(node)
@@ -88,8 +88,7 @@ def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
     if device is None:
         raise errors.Failed(f"no fence device uses the BMC of {node}",
                             remedy="read its event log with the vendor's tools")
-    parameters = next(resource.parameters() for resource in all_resources(cib)
-                      if resource.identifier == device.name)
+    parameters = device_parameters.read(machine, cib, device.name)
     connect, read_log, read_faults = (
         (_connect_redfish, _redfish_log, _redfish_faults) if device.agent in _REDFISH_AGENTS
         else (_connect_ipmi, _ipmi_log, _bad_readings))
@@ -97,17 +96,18 @@ def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
     def query() -> bytes:
         command = None
         try:
-            command = connect(parameters)
+            command = connect(parameters.values)
             log = read_log(command)
         except (AttributeError, TypeError) as error:
             # pyghmi raises these for some IPMI requests on Debian 11, and for all Redfish requests
             # on Debian 13.
             raise errors.Failed(f"the installed pyghmi has a bug ({error})",
                                 remedy=_USE_WEB_PAGE) from None
-        except errors.MailhaError:
-            raise
+        except errors.MailhaError as error:
+            raise errors.Failed(parameters.mask(error.reason),
+                                remedy=parameters.mask(error.remedy)) from None
         except Exception as error:
-            raise errors.Failed(_describe(error),
+            raise errors.Failed(parameters.mask(_describe(error)),
                                 remedy=_CHECK_CONNECTION if command is None
                                 else _USE_WEB_PAGE) from None
         faults, unread = [], ""
@@ -115,7 +115,7 @@ def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
             for fault in read_faults(command):
                 faults.append(fault)
         except Exception as error:      # pyghmi fails if a sensor is missing, which is common
-            unread = _describe(error)
+            unread = parameters.mask(_describe(error))
         return json.dumps(BmcReading(
             [_parse_event(entry) for entry, _ in log],
             [_parse_event(entry) for entry, is_error in log if is_error], faults, unread)).encode()

@@ -7,7 +7,7 @@ import re
 from datetime import datetime
 from typing import NamedTuple
 
-from mailha.cluster import pacemaker, power, probes
+from mailha.cluster import device_parameters, pacemaker, power, probes
 from mailha.cluster.cib import Cib, Resource
 from mailha.cluster.devices import configured_devices, ways_to_fence
 from mailha.common import errors
@@ -76,6 +76,8 @@ def cut_power(machine: Machine, cib: Cib, node: str) -> None:
             f"none of the fencing devices for {node} can be used in a drill",
             remedy="use --switchover; 'mailha check' shows more about fencing",
         )
+    for device in usable:  # so that no error leaves the node with half of its power supplies
+        device_parameters.read(machine, cib, device.name)
     for device in usable:
         power.power_off(machine, cib, device, node)
 

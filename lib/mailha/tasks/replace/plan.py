@@ -13,7 +13,8 @@ from typing import Callable, NamedTuple, Sequence
 
 from mailha.check.cluster import is_on
 from mailha.cluster import pacemaker, quorum
-from mailha.cluster.cib import all_resources
+from mailha.cluster.cib import Cib, all_resources
+from mailha.cluster.device_parameters import secret_names
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
@@ -114,12 +115,26 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
             remedy=f"power off the new {node}, and run 'mailha takeover' first; "
             "'mailha status' shows the details",
         )
+    _require_known_values(view.situation.cib, node)
     site = model.read(local(machine))
     if reason := _why_unsupported(local(machine), view, site, node):
         raise errors.Failed(
             f"nothing was changed, because this cluster {reason}", remedy=MANUAL_REMEDY
         )
     return site
+
+
+def _require_known_values(cib: Cib, node: str) -> None:
+    """Raise errors.Failed if the new machine would lack secrets, or cannot be tested."""
+    for resource in all_resources(cib):
+        if secret_names(cib, resource):
+            raise errors.Failed(
+                f"nothing was changed, because '{resource.identifier}' has a value in cibsecret",
+                remedy=f"{MANUAL_REMEDY}, and run 'cibsecret sync' here before Pacemaker starts "
+                f"on {node}",
+            )
+    if reason := fencing_changes.why_untestable(cib):
+        raise errors.Failed(f"nothing was changed, because {reason}", remedy=MANUAL_REMEDY)
 
 
 def _why_unsupported(here: Node, view: View, site: Site, node: str) -> str:

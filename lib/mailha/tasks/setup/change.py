@@ -121,6 +121,8 @@ def plan(
             docker.require_movable(
                 pair.active, pair.site.contents._replace(more_addresses=[*pair.site.ips, ip])
             )
+    if change.bmcs or change.user or change.passwords or passwords:
+        _require_testable_devices(pair)
     for script, password in passwords.items():
         for node in pair.nodes:
             devices.write_password(node, script + NEW_PASSWORD_SUFFIX, password)
@@ -130,6 +132,14 @@ def plan(
         old=_old_addresses(pair, change),
         parameters=_fencing_parameters(pair, change, confirm),
     )
+
+
+def _require_testable_devices(pair: Pair) -> None:
+    if reason := fencing_changes.why_untestable(Cluster(pair.active).configuration()):
+        raise errors.Failed(
+            f"setup cannot test a change of the fencing devices, because {reason}",
+            remedy="change the devices with crm or pcs, and remove those answers",
+        )
 
 
 def _verify_more_addresses(pair: Pair, change: PairChange, ips: list[str]) -> None:

@@ -6,7 +6,8 @@ from __future__ import annotations
 from typing import Collection, Iterator, Sequence
 
 from mailha.check.companions import ONE_NODE_FILE
-from mailha.cluster.fence_agents import BMC, SETUP_OFFERS, setup_offer
+from mailha.cluster import secrets
+from mailha.cluster.fence_agents import BMC, BMC_DEVICE, SETUP_OFFERS, method_of, setup_offer
 from mailha.common import errors, text_files
 from mailha.console.questions import NO, YES, Questions
 from mailha.console.terminal import Terminal
@@ -197,7 +198,9 @@ def _inapplicable_to_fencing(
     current.update(_default_values(answers, current, node))
     for name, values in current.items():
         answer = answers.get(name, "")
-        if answer not in values and not set(answer.split()) <= values:
+        if answer and secrets.PLACEHOLDER in values:
+            yield name, "setup cannot compare it with the value in cibsecret"
+        elif answer not in values and not set(answer.split()) <= values:
             shown = " and ".join(sorted(values - {"", NONE})) or NONE
             yield name, f"the cluster has {shown}, and only crm or pcs can change that"
     if change.password_scripts(site):
@@ -235,11 +238,13 @@ def _answers_for(
     yield f"fence-ip.{host}", parameters.get("ip", "")
     yield f"fence-plug.{host}", device.plug
     for name, value in parameters.items():
-        yield f"fence-{name.lower()}", value
+        if name != "password":  # a message would show it
+            yield f"fence-{name.lower()}", value
     if "systems_uri" in parameters:
         yield f"bmc-system.{host}", parameters["systems_uri"]
-    if is_own_bmc:
+    if is_own_bmc or method_of(device.agent).kind == BMC_DEVICE:
         yield "fencing", BMC
+    if is_own_bmc:
         return
     for kind, offer in SETUP_OFFERS.items():
         if offer.agent == device.agent:
