@@ -70,6 +70,7 @@ class Pacemaker:
     nodes: "online", "off" or "lost" by name; a missing node was never seen.
     active: the nodes on which each resource runs.
     failed: exit reasons by resource.
+    failed_monitors: the node on which the monitor of a resource has said "not running".
     silent: tools that never respond.
     """
 
@@ -80,6 +81,7 @@ class Pacemaker:
         self.nodes = {"alice": "online", "bob": "online"}
         self.active = {}
         self.failed = {}
+        self.failed_monitors = {}
         self.silent = set()
         for tool in (QUERY[0], FENCER_TOOL, MONITOR[0], OWN_NAME[0]):
             machine.children.answer([tool], function=self._answer)
@@ -89,6 +91,17 @@ class Pacemaker:
         self.configuration = (DATA / name).read_bytes()
         self.fencer = dict(FENCER[name])
         return self
+
+    def define(self, *names: str) -> None:
+        """Make these the only members of the group "mail"."""
+        root = ElementTree.fromstring(self.configuration or configuration(resources=BOTH))
+        resources = root.find(".//resources")
+        for old in resources.findall("group[@id='mail']"):
+            resources.remove(old)
+        group = ElementTree.SubElement(resources, "group", id="mail")
+        for name in names:
+            ElementTree.SubElement(group, "primitive", {"id": name, "class": "ocf"})
+        self.configuration = ElementTree.tostring(root)
 
     def _answer(self, ran: Ran) -> ChildResult:
         tool = ran.argv[0].rpartition("/")[2]
@@ -131,4 +144,10 @@ class Pacemaker:
                 ElementTree.SubElement(resource, "node", name=node)
         for name, reason in self.failed.items():
             ElementTree.SubElement(answer, "failure", op_key=f"{name}_start_0", exitreason=reason)
+        for name, node in self.failed_monitors.items():
+            ElementTree.SubElement(answer, "failure", op_key=f"{name}_monitor_30000", node=node,
+                                   exitcode="7")
+        nodes = ElementTree.SubElement(answer, "nodes")
+        for name in [name for name, state in self.nodes.items() if state == "lost"]:
+            ElementTree.SubElement(nodes, "node", name=name, unclean="true")
         return ElementTree.tostring(answer)

@@ -53,6 +53,7 @@ class GuardNode:
         monkeypatch.setattr(os, "geteuid", lambda: 0)
         self.machine.files.put("/sys/class/block/vdb/dev", b"8:21\n")
         self.machine.children.answer(["umount"], function=self._umount)
+        self.machine.children.answer(["mount"])
 
     def configure(self, **more: str) -> None:
         """Set the cluster configuration. more: arguments of configurations.configuration()."""
@@ -70,19 +71,20 @@ class GuardNode:
                   b"51 50 8:21 / %s rw - ext4 /dev/vdb rw\n" % mount_point.encode())
 
     def _umount(self, ran: Ran) -> ChildResult:
-        mount_point = ran.argv[-1]
-        if mount_point in self.busy:
+        """Unmount the topmost mount at a path. Like the kernel, refuse one with a mount below."""
+        mount_point, process = ran.argv[-1], "self"
+        if "--namespace" in ran.argv:
+            process = ran.argv[ran.argv.index("--namespace") + 1]
+        table = f"/proc/{process}/mountinfo"
+        lines = self.machine.files.content[table].splitlines(keepends=True)
+        if mount_point in self.busy or any(f" {mount_point}/".encode() in line for line in lines):
             raise ChildFailed(f"umount: {mount_point}: target is busy.", command=ran.argv,
                               exit_code=32)
-        if ran.argv[1:-1]:
-            option, process = ran.argv[1:-1]
-            assert option == "--namespace"
-            table = f"/proc/{process}/mountinfo"
-            lines = self.machine.files.content[table].splitlines(keepends=True)
-            self.machine.files.put(table, b"".join(
-                line for line in lines if f" {mount_point} ".encode() not in line))
-        else:
+        if process == "self":
             self.machine.unmount(mount_point)
+        else:
+            lines.remove([line for line in lines if f" {mount_point} ".encode() in line][-1])
+            self.machine.files.put(table, b"".join(lines))
         return ChildResult(0)
 
     def call(self, action: str, *, interval: int = 0, timeout: float = 0) -> Answer:

@@ -85,10 +85,10 @@ def test_start_reports_all_invalid_parameters_with_code_6(sample: SampleAgent) -
     assert "parameter services: " in result.reason and "parameter data_dir: " in result.reason
 
 
-@pytest.mark.parametrize("action", ["stop", "monitor", "reload-agent"])
-def test_other_actions_warn_and_use_the_defaults(
+@pytest.mark.parametrize("action", ["stop", "monitor"])
+def test_stop_and_probe_warn_and_use_the_defaults(
         sample: SampleAgent, action: str) -> None:
-    result = sample.call(action, parameters=BAD, environment=RECURRING)
+    result = sample.call(action, parameters=BAD, environment=IN_CLUSTER)
     assert result.code == 0 and result.reasons == []
     warnings = result.err.splitlines()
     assert len(warnings) == 2 and all(line.startswith("WARNING: parameter ") for line in warnings)

@@ -522,7 +522,8 @@ def test_remedy_for_a_manual_move_points_to_switchover():
 
 
 def test_postfix_that_follows_a_stopped_group_counts_as_stopped():
-    state = situation(MAIL.replace(GUARD, STOPPED + GUARD) + primitive("mta", "ocf:mailha:postfix"),
+    state = situation(MAIL.replace(GUARD, STOPPED + GUARD)
+                      + primitive("mta", "ocf:mailha:postfix", queue_dir="/var/lib/cyrus/queue"),
                       constraints='<rsc_colocation id="c" rsc="mta" with-rsc="ip" '
                                   'score="INFINITY"/>', seen=status(active=""))
     [finding] = [finding

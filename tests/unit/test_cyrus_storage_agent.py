@@ -598,20 +598,20 @@ def test_device_for_unused_path_is_refused(node: CyrusNode, path: str) -> None:
     assert "/var/lib/cyrus, /var/spool/cyrus/mail" in result.reason
     assert any(f"{path}=/dev/sdb" in warning for warning in node.validate(device=wrong).warnings)
     serving(node)
-    assert node.monitor(device=wrong).code == 0, "a running server is not stopped for this"
-    result = node.do("reload-agent", device=wrong)
-    assert result.code == 0 and f"the next start will be refused: device: {path}" in result.err
+    assert node.do("reload-agent", device=wrong).code == 0, "the server is not stopped for this"
+    result = node.monitor(device=wrong)
+    assert result.code == 190 and f"the next start will be refused: device: {path}" in result.err
 
 
 @pytest.mark.parametrize("name, value", [
     ("policy", "loose"), ("imapd_conf", "etc/imapd.conf"), ("paths", "var/spool"),
     ("profile", "exchange"), ("device", "sdb"), ("require_mount", "perhaps")])
-def test_invalid_parameter_is_6_at_start_and_passes_the_monitor(
+def test_invalid_parameter_is_6_at_start_and_degrades_the_monitor(
         node: CyrusNode, name: str, value: str) -> None:
     serving(node)
     result = node.do("start", **{name: value})
     assert result.code == 6 and f"parameter {name}: " in result.reason
-    assert node.do("monitor", interval=30000, **{name: value}).code == 0
+    assert node.do("monitor", interval=30000, **{name: value}).code == 190
     assert node.do("stop", **{name: value}).code == 0
 
 
@@ -786,15 +786,17 @@ def test_validate_all_reports_a_missing_configuration(node: CyrusNode) -> None:
     assert result.code == 0 and "/etc/imapd.conf does not exist" in result.warnings[0]
 
 
-def test_reload_checks_the_new_parameters(node: CyrusNode) -> None:
+@pytest.mark.parametrize("name, value", [
+    ("device", "/dev/sdz"), ("imapd_conf", "/etc/imapd.cnf"), ("paths", "/srv/typo")])
+def test_parameter_that_does_not_suit_the_node_is_degraded_until_it_is_corrected(
+        node: CyrusNode, name: str, value: str) -> None:
     serving(node)
-    assert "INFO: the changed parameters are in force" in node.do("reload-agent").err
-    result = node.do("reload-agent", device="/dev/sdz")
-    assert result.code == 0, "a typing error must not stop the mail"
-    assert any("will be refused" in warning and "/dev/sdz" in warning
-               for warning in result.warnings)
-    result = node.monitor(device="/dev/sdz")
-    assert result.code == 190 and "/dev/sdz" in result.reason
+    assert node.do("reload-agent", **{name: value}).code == 0, "a typo must not stop the mail"
+    for _ in range(2):
+        result = node.monitor(**{name: value})
+        assert result.code == 190 and value in result.reason
+        assert result.reason.startswith("the next start will be refused: ")
+    assert node.do("reload-agent").code == node.monitor().code == 0
 
 
 def test_every_parameter_is_reloadable() -> None:

@@ -87,13 +87,12 @@ def test_reload_logs_the_new_manual_node(guard: GuardNode) -> None:
     assert answer.code == 0 and "INFO: the next start will use manual_node=bob" in answer.log
 
 
-def test_manual_call_does_not_query_pacemaker(guard: GuardNode) -> None:
-    turn_off_stonith(guard)
+def test_call_without_a_cluster_does_not_need_fencing(guard: GuardNode) -> None:
+    guard.pacemaker.configuration = b""
     guard.node = ""
     answer = guard.start()
     assert answer.code == 0 and "INFO: called by hand" in answer.log
     assert guard.monitor().code == guard.stop().code == 0
-    assert guard.machine.children.ran == []
 
 
 # Pacemaker does not answer

@@ -42,9 +42,9 @@ def test_invalid_parameter_fails_only_the_start(
     assert node.alive() == []
 
 
-def test_invalid_parameter_is_a_warning_in_the_monitor(node: Node) -> None:
+def test_invalid_parameter_degrades_the_monitor(node: Node) -> None:
     answer = node.started().monitor(services="server typo")
-    assert answer.code == 0
+    assert answer.code == 190
     assert "WARNING: parameter services: " in answer.log and "'typo'" in answer.log
 
 

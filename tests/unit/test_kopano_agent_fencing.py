@@ -23,16 +23,15 @@ def test_only_the_start_queries_the_cib(node: Node) -> None:
     node.started()
     assert cib_queries(node) == 1
     for answer in (node.monitor(), node.monitor(10), node.monitor(20), node.probe(),
-                   node.call("validate-all", level=10), node.call("reload-agent"), node.stop()):
+                   node.call("reload-agent"), node.stop()):
         assert answer.code == 0, answer
     assert cib_queries(node) == 1
 
 
-def test_manual_start_does_not_query_the_cib(node: Node) -> None:
+def test_start_by_hand_of_a_resource_that_the_cluster_lacks_needs_no_stonith(node: Node) -> None:
     node.in_cluster = False
     node.answer_cib("crm_stonith_off.xml")
-    node.started()
-    assert cib_queries(node) == 0
+    assert node.start().code == 0
 
 
 def test_without_stonith_nothing_starts(node: Node) -> None:

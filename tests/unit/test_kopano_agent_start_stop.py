@@ -212,6 +212,7 @@ def test_start_checks_again_after_waiting_for_the_database(node: Node) -> None:
 def test_second_resource_leaves_a_running_service_alone(node: Node, action: str) -> None:
     node.started()
     alive = node.alive()
+    node.pacemaker.define(node.resource, "second")
     node.resource = "second"
     answer = node.call("monitor" if action == "probe" else "stop", services="server")
     assert answer.code == (7 if action == "probe" else 0), answer
@@ -380,6 +381,7 @@ def test_reload_of_the_agent_changes_nothing(node: Node) -> None:
     node.started()
     before = node.state()
     assert node.call("reload-agent", optional_services="ical").code == 0
+    assert node.monitor(optional_services="ical").code == 0
     assert node.state() == before
 
 

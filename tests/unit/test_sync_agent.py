@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Callable, Optional, Tuple
 
 import pytest
-from configurations import DATA
+from configurations import DATA, Pacemaker
 from fake_machine import FakeMachine, FakeUnit, Program
 
 from mailha.agent.declaration import Call
@@ -39,7 +39,8 @@ class Node:
         self.verdict: Callable[[float], Tuple[int, str]] = lambda timeout: (0, "")
         self.generation = self.reloads = 0
         monkeypatch.setattr(os, "geteuid", lambda: 0)
-        monkeypatch.setattr(control, "sender_pid", lambda machine, resource: self.pid())
+        monkeypatch.setattr(control, "sender_pid",
+                            lambda machine, resource: self.pid() if resource == "sync" else 0)
         monkeypatch.setattr(control, "query_monitor", self._query_monitor)
         monkeypatch.setattr(agent, "next_generation", self._next)
         monkeypatch.setattr(hooks, "run_pending", lambda *_, **__: {})
@@ -101,6 +102,28 @@ def node(monkeypatch: pytest.MonkeyPatch) -> Node:
 
 def code(failure: Optional[errors.MailhaError]) -> int:
     return 0 if failure is None else failure.code
+
+
+def test_sender_does_not_outlive_the_stop_after_a_rename(node: Node) -> None:
+    node.do("start")
+    Pacemaker(node.machine).define("renamed")
+    assert node.do("stop", resource="renamed") is None
+    assert not node.pid()
+
+
+def test_stop_leaves_the_sender_of_another_resource_alone(node: Node) -> None:
+    node.do("start")
+    Pacemaker(node.machine).define("sync", "second")
+    assert node.do("stop", resource="second") is None
+    assert node.pid()
+
+
+def test_sender_does_not_outlive_the_stop_after_its_files_have_gone(
+        node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    node.do("start")
+    monkeypatch.setattr(control, "sender_pid", lambda machine, resource: 0)
+    assert node.do("stop") is None
+    assert not node.pid()
 
 
 def test_start_monitor_and_stop(node: Node) -> None:
@@ -277,7 +300,7 @@ def test_reload_applies_parameters_or_changes_nothing(
     assert requests == [{"do": "reload"}]
     stored = json.loads(node.machine.files.content["/run/mailha/sync/sync/settings"])
     assert stored["exclude"] == ["*.local"] and stored["generation"] == 1
-    assert code(node.do("reload-agent", include="/usr/")) == errors.ERR_CONFIGURED
+    assert node.do("reload-agent", include="/usr/") is None and len(requests) == 1
 
     def refuse(*arguments: Any) -> None:
         raise errors.Failed("the sender did not answer")

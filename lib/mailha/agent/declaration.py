@@ -26,6 +26,7 @@ from mailha.node.machine import Machine
 
 METADATA = "meta-data"
 VALIDATE = "validate-all"
+RELOAD = "reload-agent"
 
 BUILTIN_TIMEOUTS = {METADATA: 10, VALIDATE: 20}
 """Timeouts in seconds of the actions that :mod:`mailha.agent.run` implements for every agent."""
@@ -49,6 +50,7 @@ class Agent(NamedTuple):
     findings: the node checks for validate-all. It receives the call and the machine, and yields the
         problems that prevent a start on this node. It skips checks that the calling user is not
         permitted to make.
+    before: runs before the handler of each action.
     """
 
     name: str
@@ -58,6 +60,7 @@ class Agent(NamedTuple):
     actions: tuple[Action, ...]
     check: Check | None = None
     findings: Findings | None = None
+    before: Handler | None = None
 
     def action(self, name: str, level: int = 0) -> Action | None:
         """Return the action with this name, preferring the one for the check level."""
@@ -125,7 +128,7 @@ class Call:
     resource: the resource name, with the suffix ":N" for a clone; empty if it is not set.
     check_level: the OCF_CHECK_LEVEL of a monitor or validate-all action.
     node: the name of this node in the cluster; empty outside a cluster.
-    in_cluster: True if Pacemaker is the caller.
+    is_manual: True unless Pacemaker is the caller; see mailha.cluster.manual_calls.
     is_probe: True for a monitor that checks whether the resource is running on this node at all.
     is_recurring: True for a monitor of a resource that was started on this node.
     timeout: seconds until Pacemaker kills the agent.
@@ -143,7 +146,7 @@ class Call:
         self._monotonic = monotonic
         self.check_level = _parse_number(environment.get("OCF_CHECK_LEVEL", ""))
         self.node = self.meta("on_node")
-        self.in_cluster = bool(self.node)
+        self.is_manual = not self.node
         self.is_recurring = action == "monitor" and _parse_number(self.meta("interval")) > 0
         self.is_probe = action == "monitor" and not self.is_recurring
         declared = agent.action(action, self.check_level)
@@ -154,6 +157,21 @@ class Call:
         self.log = Output(agent.name, environment)
         self.problems: list[str] = []
         self.parameters = self._read_parameters()
+
+    @property
+    def in_cluster(self) -> bool:
+        """True if the cluster manages the resource."""
+        return bool(self.node)
+
+    def parameter_problems(self) -> list[str]:
+        """Return the errors in the parameters, including conflicts between them.
+
+        Conflicts are checked only if all values are valid. Otherwise a default that replaces an
+        invalid value could cause a conflict that is not in the configuration.
+        """
+        if self.problems or self.agent.check is None:
+            return self.problems
+        return list(self.agent.check(self.parameters))
 
     def meta(self, name: str, default: str = "") -> str:
         """Return a meta-attribute of the resource or the operation as a string."""

@@ -15,6 +15,7 @@ import socket
 import time
 from typing import Mapping
 
+from mailha.agent.trace import Trace
 from mailha.common import errors
 
 REASON_PREFIX = "ocf-exit-reason:"
@@ -58,6 +59,16 @@ class Output:
         self._facility = _FACILITIES.get(environment.get("HA_logfacility", "daemon"), 0)
         prefix = environment.get("OCF_EXIT_REASON_PREFIX", REASON_PREFIX)
         self._prefix = prefix if prefix and prefix.isprintable() else REASON_PREFIX
+        self._trace: Trace | None = None
+
+    def begin_trace(self, trace: Trace) -> None:
+        """Write all further messages to a trace too, including the details."""
+        self._trace = trace
+
+    def end_trace(self, code: int) -> None:
+        """Write the exit code to the trace. On stderr, the exit reason must stay the last line."""
+        if self._trace is not None and not self._trace.is_stderr:
+            self._trace.write(f"exit code {code}")
 
     def error(self, text: str) -> None:
         """Log why something failed."""
@@ -72,9 +83,11 @@ class Output:
         self._log("INFO", text)
 
     def debug(self, text: str) -> None:
-        """Log a detail in verbose mode only."""
+        """Log a detail in verbose mode, and in a trace."""
         if self.verbose:
             self._log("DEBUG", text)
+        elif self._trace is not None:
+            self._trace.write(self.one_line(text))
 
     def trace(self, text: str) -> None:
         """Log a detail that helps to find a bug: to syslog, and in verbose mode also to stderr."""
@@ -88,6 +101,7 @@ class Output:
         line = self.one_line(text)
         if len(line) > MAX_REASON:
             self._to_syslog("ERROR", line)
+        self._copy_to_trace(f"exit reason: {line}")
         write_stderr(f"{self._prefix}{line}")
 
     def one_line(self, text: str) -> str:
@@ -101,7 +115,12 @@ class Output:
         """Write a line to stderr and to syslog."""
         line = self.one_line(text)
         write_stderr(f"{level}: {line}")
+        self._copy_to_trace(f"{level}: {line}")
         self._to_syslog(level, line)
+
+    def _copy_to_trace(self, line: str) -> None:
+        if self._trace is not None and not self._trace.is_stderr:
+            self._trace.write(line)
 
     def _to_syslog(self, level: str, line: str) -> None:
         """Send a line to syslog if Pacemaker is the caller.

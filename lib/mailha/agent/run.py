@@ -13,9 +13,10 @@ import sys
 import time
 from typing import Iterator, Mapping, NoReturn, Sequence
 
-from mailha.agent import budget, internal_error, loading, metadata, output
+import mailha
+from mailha.agent import budget, internal_error, loading, metadata, next_start, output, trace
 from mailha.agent.budget import ActionAlarm
-from mailha.agent.declaration import METADATA, VALIDATE, Agent, Call
+from mailha.agent.declaration import METADATA, RELOAD, VALIDATE, Agent, Call
 from mailha.agent.output import Output
 from mailha.agent.values import quote_value
 from mailha.common import errors
@@ -51,16 +52,19 @@ def perform(agent: Agent, argv: Sequence[str], environment: Mapping[str, str],
             raise _unknown_action(agent, action)
         call = Call(agent, action, environment, time.monotonic, spent)
         alarm = ActionAlarm(functools.partial(_timeout_error, action, call.timeout))
-        alarm.limit(functools.partial(_dispatch, call),
+        alarm.limit(functools.partial(_dispatch, call, environment),
                     call.timeout - budget.reserve(call.timeout) / 2)
-        return errors.SUCCESS
+        code = errors.SUCCESS
     # This is the only place that catches every exception. An uncaught one would produce a traceback
     # and, during a stop, get the node fenced without a reason in the log.
     except BaseException as error:
-        return _report_failure(error, agent, action, environment, call)
+        code = _report_failure(error, agent, action, environment, call)
+    if call is not None:
+        call.log.end_trace(code)
+    return code
 
 
-def _dispatch(call: Call) -> None:
+def _dispatch(call: Call, environment: Mapping[str, str]) -> None:
     """Validate the call and run the action's handler."""
     if call.action == VALIDATE:
         _validate_all(call, Machine())
@@ -74,15 +78,52 @@ def _dispatch(call: Call) -> None:
     if not resource or resource[0] in ".-" or "/" in resource or not resource.isprintable():
         raise errors.Failed(f"OCF_RESOURCE_INSTANCE is {quote_value(resource)}, which is not a "
                             "valid resource name", remedy="set it when you call the agent by hand")
+    machine = Machine()
+    _begin_trace(call, machine, environment)
     if call.action == "start":
         _require_parameters(call)
+    if call.action == RELOAD and (problems := call.parameter_problems()):
+        # A failed reload would restart the resource, and that start would fail on every node.
+        call.log.warning(f"{next_start.REFUSED}: {'; '.join(problems)}")
+        return
     # For actions other than start, only warn about invalid parameters. A monitor or stop that
     # failed because of a typo would take down a working service or get the node fenced.
     for problem in call.problems:
         call.log.warning(f"{problem}; continuing as if it were not set")
+    if call.agent.before is not None:
+        call.agent.before(call, machine)
+    if call.action == RELOAD:
+        next_start.note_reload(call, machine)
+    _run_handler(call, machine)
+
+
+def _run_handler(call: Call, machine: Machine) -> None:
+    """Run the handler. A refusal of the next start outweighs any other reason for "degraded"."""
     action = call.agent.action(call.action, call.check_level)
     assert action is not None
-    action.handler(call, Machine())
+    degraded = None
+    try:
+        action.handler(call, machine)
+    except errors.Degraded as error:
+        degraded = error
+    if call.is_recurring:
+        next_start.require_possible(call, machine)
+    if degraded is not None:
+        raise degraded
+
+
+def _begin_trace(call: Call, machine: Machine, environment: Mapping[str, str]) -> None:
+    """Trace the messages and the commands of the action, if the administrator has asked for it."""
+    try:
+        opened = trace.open_requested(call.agent.name, call.action, environment)
+    except OSError as error:
+        call.log.warning(f"cannot write the trace: {error}")
+        return
+    if opened is not None:
+        call.log.begin_trace(opened)
+        machine.children.trace = call.log.debug
+        call.log.debug(f"mailha {mailha.__version__}: {call.action} of '{call.resource}', check "
+                       f"level {call.check_level}, timeout {call.timeout:.0f} s")
 
 
 def _unknown_action(agent: Agent, action: str) -> errors.UnknownAction:
@@ -160,7 +201,7 @@ def _validate_all(call: Call, machine: Machine) -> None:
     Raises errors.WrongParameter for invalid parameters. At check level 10 and above, also raises
     the first problem found on this node.
     """
-    problems = _parameter_problems(call)
+    problems = call.parameter_problems()
     for problem in problems:
         call.log.error(problem)
     if problems:
@@ -176,20 +217,9 @@ def _validate_all(call: Call, machine: Machine) -> None:
 
 def _require_parameters(call: Call) -> None:
     """Raise errors.WrongParameter, with all reasons, if any parameter is invalid."""
-    problems = _parameter_problems(call)
+    problems = call.parameter_problems()
     if problems:
         raise errors.WrongParameter("; ".join(problems))
-
-
-def _parameter_problems(call: Call) -> list[str]:
-    """Return the errors in the parameters, including conflicts between them.
-
-    Conflicts are checked only if all values are valid. Otherwise a default that replaces an invalid
-    value could cause a conflict that is not in the configuration.
-    """
-    if call.problems or call.agent.check is None:
-        return call.problems
-    return list(call.agent.check(call.parameters))
 
 
 def _findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:

@@ -236,9 +236,9 @@ def _add_units(machine: Machine, cib: Cib, facts: Facts) -> None:
 def _unit_names(machine: Machine, cib: Cib, resource: Resource, product: Product) -> list[str]:
     """Return the units of a resource."""
     if resource.agent == product.type:
-        services = product.parse("services", resource.value("services"))
-        units = product.units_of(machine, services, TIMEOUT,
-                                 ManagedResource(resource.identifier, product, cib, resource))
+        managed = ManagedResource(resource.identifier, product, cib, resource)
+        services = dict.fromkeys(chain.from_iterable(managed.possible("services")))
+        units = product.units_of(machine, list(services), TIMEOUT, managed)
         return [unit.name for unit in units.values()]
     name = resource.agent.partition(":")[2]
     return [name if name.endswith(".service") else f"{name}.service"]

@@ -7,11 +7,12 @@ Only the node that runs a service can tell, because the standby lacks the disk a
 from __future__ import annotations
 
 import functools
-import json
 import os
 from dataclasses import dataclass
 from typing import Callable, Iterable, Iterator, Mapping
 
+from mailha.agent.declaration import Agent
+from mailha.agent.next_start import raise_refusal
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.findings import catalog
@@ -20,17 +21,12 @@ from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.products import config_tests, start_needs
 from mailha.products.catalog import of_resource
-from mailha.products.product import Product
+from mailha.products.product import validation_call
 from mailha.services import contents, records, updating
-from mailha.services.data import NotMounted
-from mailha.services.validation import MissingAddress
 from mailha.site.model import SYNC
 
 TIMEOUT = 8.0
 """The limit for all tests together, in seconds. The other node waits for these facts."""
-
-_CERTAIN = (errors.NotAllowedHere, NotMounted, MissingAddress)
-"""Any other error may pass by itself, or exist only because the service is running."""
 
 
 @dataclass
@@ -55,35 +51,31 @@ def collect(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> list[St
             test(max(0.2, round(deadline - machine.clock.monotonic(), 1)))
         except errors.NotAllowedHere as error:  # the service's own test is last, and names the line
             problems[title] = StartProblem(title, error.reason, error.remedy, is_certain=True)
-        except errors.Failed as error:
+        except (errors.Failed, errors.NotRoot) as error:
             problems.setdefault(title, StartProblem(title, error.reason))
     return list(problems.values())
 
 
 def _validations(machine: Machine, cib: Cib) -> Iterator[tuple[str, Callable[[float], None]]]:
     for resource in all_resources(cib):
-        product = of_resource(resource)
-        if product and resource.agent == product.type:
-            if records.is_active(machine, resource.identifier):
-                yield product.name, functools.partial(_validate, machine, cib, product, resource)
+        name, product = resource.identifier, of_resource(resource)
+        if product and resource.agent == product.type and records.is_active(machine, name):
+            yield product.name, functools.partial(_validate, machine, product.agent, resource)
 
 
-def _validate(
-    machine: Machine, cib: Cib, product: Product, resource: Resource, timeout: float
-) -> None:
+def _validate(machine: Machine, agent: Agent, resource: Resource, timeout: float) -> None:
     """Run an agent's validation. Raises the same errors as config_tests.run()."""
     # An agent refuses a start if a file is too slow. Our own timeout must come before that.
-    call = product.validation_call(machine, cib, resource, timeout=20 * TIMEOUT)
-    findings = product.agent.findings
-    if call is None or findings is None:
-        return
-    _raise_first(machine, functools.partial(findings, call, machine), timeout)
+    call = validation_call(machine, agent, resource, timeout=20 * TIMEOUT)
+    # mailha.check.parameters reports the invalid parameters.
+    if agent.findings is not None and not call.parameter_problems():
+        raise_refusal(machine, functools.partial(agent.findings, call, machine), timeout)
 
 
 def _test_needs(machine: Machine, unit: Unit, timeout: float) -> None:
     """Look for what a start needs. Raises the same errors as config_tests.run()."""
     findings = functools.partial(start_needs.find_missing, machine, unit, 20 * TIMEOUT)
-    _raise_first(machine, findings, timeout)
+    raise_refusal(machine, findings, timeout)
 
 
 def _test_program(machine: Machine, unit: Unit, timeout: float) -> None:
@@ -96,21 +88,6 @@ def _test_program(machine: Machine, unit: Unit, timeout: float) -> None:
         raise errors.NotAllowedHere(
             f"{program} does not exist", remedy=f"install it again, or correct {unit.name}"
         )
-
-
-def _raise_first(
-    machine: Machine, findings: Callable[[], Iterable[errors.MailhaError]], timeout: float
-) -> None:
-    """Look for findings in a child, because a disk may hang."""
-
-    def validation() -> bytes:
-        error = next(iter(findings()), None)
-        if error and not isinstance(error, _CERTAIN):
-            raise error
-        return json.dumps(error and [error.reason, error.remedy]).encode()
-
-    if refusal := json.loads(machine.children.bounded(validation, timeout=timeout)):
-        raise errors.NotAllowedHere(refusal[0], remedy=f"undo the last change, or {refusal[1]}")
 
 
 def _config_tests(

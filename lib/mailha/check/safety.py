@@ -93,7 +93,7 @@ def local_facts(machine: Machine) -> Facts:
         name = pacemaker.own_name(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
         return collect(machine, None, os.uname().nodename.partition(".")[0], mailha.__version__)
-    facts = collect(machine, cib, name, mailha.__version__)
+    facts = collect(machine, cib.on(name), name, mailha.__version__)
     config_sync.confirm(machine, facts.sync)
     facts.outdated = config_sync.collect_outdated(machine, cib)
     _add_fence_secrets(machine, cib, facts)
@@ -216,6 +216,7 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
     wait: how long to wait for Pacemaker's probes in a cluster with a mail server, in seconds.
     """
     here = pacemaker.own_name(machine, timeout)
+    cib = cib.on(here)
     status = probes.status_after_probes(machine, timeout, wait if mail_servers(cib) else 0)
     facts = collect_quickly(machine, cib, here) if quick \
         else collect(machine, cib, here, mailha.__version__)

@@ -8,7 +8,8 @@ import shlex
 from typing import Iterator
 from xml.etree.ElementTree import Element
 
-from mailha.check import maintenance, outages, releases, watchdog
+from mailha.agent import next_start
+from mailha.check import maintenance, outages, parameters, releases, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.cluster import update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
@@ -42,7 +43,9 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from _nodes(situation)
     yield from releases.find_problems(situation)
     yield from maintenance.find_problems(situation)
-    yield from _resources(situation)
+    wrong_parameters = list(parameters.find_problems(situation.cib))
+    yield from wrong_parameters
+    yield from _resources(situation, [finding.resource for finding in wrong_parameters])
     yield from _old_configuration(situation)
     yield from _overwritten(situation)
     yield from _units(situation)
@@ -113,7 +116,7 @@ def _bring_back(situation: Situation, node: str) -> str:
     return remedy
 
 
-def _resources(situation: Situation) -> Iterator[Finding]:
+def _resources(situation: Situation, with_wrong_parameters: list[str]) -> Iterator[Finding]:
     """Yield the resources that are not running, are running on two nodes, or are degraded."""
     managed = {*in_cluster(situation.cib),
                *(server.identifier for server in mail_servers(situation.cib))}
@@ -151,6 +154,10 @@ def _resources(situation: Situation) -> Iterator[Finding]:
                           f"{situation.status.starting[name]:.0f} s",
                           "Users may get no mail until it has started.",
                           "wait; 'journalctl -e' shows what it is waiting for", places[0])
+        elif degraded and degraded[-1].reason.startswith(next_start.REFUSED):
+            if name not in with_wrong_parameters:
+                found = f"'{name}' on {degraded[-1].node} is degraded: {degraded[-1].reason}"
+                yield parameters.refused_start(resource, found)
         elif degraded and (degraded[-1].is_monitored or name not in situation.status.unmanaged):
             if resource.agent == SYNC and (degraded[-1].is_monitored
                                            or _sender_confirms(situation, degraded[-1])):

@@ -5,12 +5,15 @@ from __future__ import annotations
 
 import argparse
 
+from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync.settings import SyncPlaces
 from mailha.sync.status import resource_names
 
 HELP = "name of the resource; needed only if this node has several"
+
+CIB_TIMEOUT = 2.0
 
 
 def add_argument(parser: argparse.ArgumentParser) -> None:
@@ -32,11 +35,22 @@ def selected_resource(machine: Machine, options: argparse.Namespace) -> SyncPlac
             raise errors.Failed(f"unknown config-sync resource '{options.resource}'",
                                 remedy=_remedy(names))
         return places
+    if len(names) > 1:
+        names = _still_configured(machine, names) or names
     if len(names) != 1:
         raise errors.Failed("this node has no config-sync resource" if not names else
                             "this node has several config-sync resources",
                             remedy=_remedy(names))
     return SyncPlaces(names[0])
+
+
+def _still_configured(machine: Machine, names: list[str]) -> list[str]:
+    """Return the names that the cluster has. The kept copies of a renamed resource stay."""
+    try:
+        configuration = cib.read(machine, CIB_TIMEOUT)
+    except errors.Failed:
+        return []
+    return [name for name in names if cib.find(configuration, name)]
 
 
 def _remedy(names: list[str]) -> str:

@@ -5,11 +5,13 @@ This node cannot always tell which value a setting has. Pacemaker looks a name u
 attribute sets: first in the set with a reserved id, then in the others by descending score. The
 first set that contains the name wins. However, Pacemaker versions differ in how they order two sets
 with the same score, and a set with a rule applies only while the rule holds. The functions here
-therefore return the set of all possible values, with None for "not set".
+therefore return the set of all possible values, with None for "not set". Cib.on() decides the rules
+about the name of the node.
 """
 
 from __future__ import annotations
 
+import copy
 import math
 import re
 from typing import Iterable, Iterator
@@ -17,7 +19,7 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from mailha.agent.values import Invalid, Seconds
-from mailha.cluster import pacemaker
+from mailha.cluster import pacemaker, secrets
 from mailha.common import errors
 from mailha.node.machine import Machine
 
@@ -126,9 +128,11 @@ class Cib:
     """A parsed configuration.
 
     configuration: the <configuration> element.
+    node: the node for which the parameters of resources are read; "" for any node.
     """
 
     def __init__(self, configuration: Element) -> None:
+        self.node = ""
         self._configuration = configuration
         self._by_id: dict[str, Element] = {}
         for element in configuration.iter():
@@ -136,6 +140,12 @@ class Cib:
             # These elements carry the id of the element they refer to, and must not shadow it.
             if identifier and element.tag not in ("obj_ref", "resource_ref", "role"):
                 self._by_id.setdefault(identifier, element)
+
+    def on(self, node: str) -> Cib:
+        """Return the configuration as it applies to one node."""
+        local = copy.copy(self)
+        local.node = node
+        return local
 
     def section(self, name: str) -> list[Element]:
         """Return the children of one section of the configuration; [] if the section is absent."""
@@ -220,9 +230,19 @@ class Resource:
         """Return all values that a parameter can have, None for "not set".
 
         There are several if the value depends on a rule, on the date, or on the order of two sets
-        with the same score.
+        with the same score. A resource inherits the parameters of its group and its clone.
         """
-        return self._possible_values(self._layers, "instance_attributes", parameter)
+        return self._possible_values([*self._layers, *reversed(self._parents)],
+                                     "instance_attributes", parameter, self._cib.node)
+
+    def possible(self, parameter: str) -> list[str]:
+        """Return the values that a parameter can have if it is set."""
+        return sorted(filter(None, self.values(parameter)))
+
+    def is_uncertain(self, parameter: str) -> bool:
+        """Return True if the configuration does not show which value a parameter has."""
+        values = self.values(parameter)
+        return len(values) > 1 or secrets.PLACEHOLDER in values
 
     def value(self, parameter: str) -> str:
         """Return the value of a parameter; "" if it is not set or has several possible values."""
@@ -230,7 +250,7 @@ class Resource:
 
     def parameters(self) -> dict[str, str]:
         """Return the parameters that have exactly one possible value."""
-        names = {name for layer in self._layers
+        names = {name for layer in (*self._layers, *self._parents)
                  for attributes in self._cib.children(layer, "instance_attributes")
                  for name, _ in pairs(self._cib, attributes)}
         return {name: value for name in sorted(names) for value in [self.value(name)] if value}
@@ -313,10 +333,12 @@ class Resource:
                                 remedy=f"specify one instance, such as '{name}:0'")
         return name
 
-    def _possible_values(self, layers: list[Element], tag: str, name: str) -> frozenset[str | None]:
+    def _possible_values(self, layers: list[Element], tag: str, name: str, node: str = ""
+                         ) -> frozenset[str | None]:
         """Return all values of an attribute. Earlier layers take precedence."""
         return join_layers(
-            possible_values(self._cib, self._cib.children(layer, tag), name, agent=self._kind)
+            possible_values(self._cib, self._cib.children(layer, tag), name, agent=self._kind,
+                            node=node)
             for layer in layers)
 
 
@@ -399,13 +421,14 @@ def controller_version(cib: Cib) -> tuple[int, ...] | None:
 
 
 def possible_values(cib: Cib, sets: Iterable[Element], name: str, *,
-                    agent: tuple[str, str, str] = ("", "", ""), first: str = ""
+                    agent: tuple[str, str, str] = ("", "", ""), first: str = "", node: str = ""
                     ) -> frozenset[str | None]:
     """Return all values that `name` can have in these attribute sets, None for "not set".
 
     sets: elements such as meta_attributes, with references resolved.
     agent: the class, provider and type of the resource.
     first: the id of the set that takes precedence over all others.
+    node: the node for which rules are evaluated; "" for any node.
     """
     ranks: dict[tuple[int, int], list[Element]] = {}
     for attributes in sets:
@@ -417,7 +440,7 @@ def possible_values(cib: Cib, sets: Iterable[Element], name: str, *,
         is_certain = False
         for attributes in ranks[rank]:
             values = [value for key, value in pairs(cib, attributes) if key == name]
-            in_force = _in_force(cib, attributes, agent)
+            in_force = _in_force(cib, attributes, agent, node)
             if values and in_force is not False:
                 possible.update(values)
                 is_certain = is_certain or in_force is True
@@ -426,21 +449,30 @@ def possible_values(cib: Cib, sets: Iterable[Element], name: str, *,
     return frozenset(possible | {None})
 
 
-def _in_force(cib: Cib, attributes: Element, agent: tuple[str, str, str]) -> bool | None:
-    """Return whether a set's rule holds; None if that depends on anything other than the agent.
+def _in_force(cib: Cib, attributes: Element, agent: tuple[str, str, str], node: str) -> bool | None:
+    """Return whether a set's rule holds; None if that depends on more than the agent and the node.
 
-    Only rules that match on the agent are evaluated. Such rules are used to set defaults for one
-    class of resources.
+    Only a rule of one expression is evaluated. A rule about the agent sets defaults for one class
+    of resources. A rule about the node's name gives a disk or an interface another name there.
     """
     for rule in cib.children(attributes, "rule"):
-        matches = [all(expression.get(name) in (None, actual)
-                       for name, actual in zip(("class", "provider", "type"), agent))
-                   for expression in rule if expression.tag == "rsc_expression"]
-        if len(matches) != 1 or len(rule) != 1:
-            return None
-        if not matches[0]:
-            return False
+        holds = _holds(rule[0], agent, node) if len(rule) == 1 else None
+        if not holds:
+            return holds
     return True
+
+
+def _holds(expression: Element, agent: tuple[str, str, str], node: str) -> bool | None:
+    """Return the value of an expression about the agent or the node's name; None for any other."""
+    if expression.tag == "rsc_expression":
+        return all(expression.get(name) in (None, actual)
+                   for name, actual in zip(("class", "provider", "type"), agent))
+    is_about_name = expression.get("attribute") == "#uname" \
+        and expression.get("value-source", "literal") == "literal"
+    if not node or not is_about_name:
+        return None
+    is_equal = expression.get("value", "").lower() == node.lower()
+    return {"eq": is_equal, "ne": not is_equal}.get(expression.get("operation", ""))
 
 
 def join_layers(layers: Iterable[frozenset[str | None]]) -> frozenset[str | None]:

@@ -1,27 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find the disks that belong to a fencing-guard resource, and any stray mounts of those disks.
+"""Find the disks that belong to a fencing-guard resource, and where they are mounted.
 
 The fencing-guard resource ("the guard") is the first resource of a group. Its disks are those of
 the Filesystem resources that start after it on the same node.
 
-Mounting a disk on two nodes damages it without any visible error. Apart from the group's own
-Filesystem resource, three things can keep a disk mounted:
-
-* a container or service that has a copy of the mount in its own mount namespace
-* a manual mount that was forgotten
-* a second Filesystem resource for the same disk
-
 Cluster and network file systems are ignored, because they are designed to be mounted on several
-nodes. A disk that a running resource has mounted is never unmounted here.
+nodes.
 """
 
 from __future__ import annotations
 
-import contextlib
 import re
-from typing import Callable, Iterable, NamedTuple
+from typing import Iterable, NamedTuple
 
-from mailha.cluster import pacemaker
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node, started_after
 from mailha.common import errors
@@ -29,17 +20,10 @@ from mailha.node import disks, mounts
 from mailha.node.disks import read_sys_file
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
-from mailha.node.processes import Process
 
 FILESYSTEM = "ocf:heartbeat:Filesystem"
 
-UNMOUNT_TIMEOUT = 5.0
-"""Timeout for one unmount, in seconds. The kernel first flushes all cached writes to the disk."""
-
-QUERY_TIMEOUT = 3.0
-"""Timeout for one Pacemaker query, in seconds."""
-
-PAUSE = 0.5
+BLKID_TIMEOUT = 5.0
 
 UDEV_LINKS = "/dev/disk/by-uuid"
 """Exists on each machine that runs udev."""
@@ -55,6 +39,16 @@ class HeldMount(NamedTuple):
     mount: Mount
 
 
+class GuardedDevices(NamedTuple):
+    """The 'device' parameters of a guard's disks.
+
+    possible: names that may belong to another disk on this node.
+    """
+
+    certain: list[str]
+    possible: list[str]
+
+
 def find_duplicate_mount(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
     """Return a warning if a second Filesystem resource could mount a guarded disk on another node.
 
@@ -66,9 +60,10 @@ def find_duplicate_mount(machine: Machine, cib: Cib, guard: str) -> errors.Degra
     for guarded in _filesystems_after(cib, guard) if other_filesystems else ():
         device = guarded.value("device")
         number = device_number(machine, device)
-        for other in other_filesystems:
-            if device == other.value("device") \
-                    or number and number == device_number(machine, other.value("device")):
+        for other in other_filesystems if device else ():
+            names = other.possible("device")
+            numbers = [device_number(machine, name) for name in names]
+            if device in names or number and number in numbers:
                 return errors.Degraded(
                     f"'{other.identifier}' and '{guarded.identifier}' mount the same disk, "
                     f"{device}, which is destroyed if two nodes mount it",
@@ -79,8 +74,10 @@ def find_duplicate_mount(machine: Machine, cib: Cib, guard: str) -> errors.Degra
 def find_filesystem_errors(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
     """Return a warning if the file system on one of the guard's disks has recorded errors."""
     table = mounts.mounts(machine)
+    directories = []
     for resource in _filesystems_after(cib, guard):
-        directory = mounts.normalize_path(resource.value("directory") or "/")
+        directories += [name for name in resource.possible("directory") if name.startswith("/")]
+    for directory in map(mounts.normalize_path, directories):
         mount = table.find(directory)
         if mount.mount_point != directory:
             continue
@@ -90,73 +87,54 @@ def find_filesystem_errors(machine: Machine, cib: Cib, guard: str) -> errors.Deg
     return None
 
 
-def unmount_stray_mounts(machine: Machine, cib: Cib, guard: str, node: str, seconds: float,
-                         on_hidden_user: Callable[[Process], None] | None = None) -> str:
-    """Unmount the guard's disks in every mount namespace on this node.
+def find_uncertain_device(cib: Cib, guard: str) -> errors.Degraded | None:
+    """Return a warning if the configuration does not show which disk the guard must protect."""
+    for resource in _filesystems_after(cib, guard):
+        if resource.is_uncertain("device"):
+            return errors.Degraded(
+                f"the device of '{resource.identifier}' depends on a rule or a secret, so the "
+                "guard may leave that disk mounted",
+                remedy="use one name, such as UUID=..., or a rule with only '#uname eq NODE'")
+    return None
 
-    Return "" on success. Otherwise, return a message that says which disk is still in use, and
-    where.
 
-    node: the name of this node.
-    seconds: how long to keep trying to unmount a busy disk.
-    on_hidden_user: called for each process that keeps a disk open although no mount is left.
-
-    Raises errors.Failed if the mounts cannot be read.
-    """
-    deadline = machine.clock.monotonic() + seconds
-    devices_by_number = {device_number(machine, resource.value("device")): resource.value("device")
-                         for resource in _filesystems_after(cib, guard)}
-    # Skip devices that were not found, and never unmount the root file system.
-    devices_by_number.pop("", None)
-    devices_by_number.pop(mounts.mount_of(machine, "/").device, None)
-    while devices_by_number:
-        held_mounts = mounts_of(machine, devices_by_number)
-        if any(held.process == "self" for held in held_mounts):
-            # A mount in our own namespace is not stray if a running resource has made it.
-            for number in _mounted_by_resources(machine, cib, node, devices_by_number):
-                del devices_by_number[number]
-            held_mounts = [held for held in held_mounts
-                           if _device_of(machine, held.mount) in devices_by_number]
-        for held in reversed(held_mounts):
-            _unmount(machine, held)
-        held_mounts = mounts_of(machine, devices_by_number)
-        lazily_unmounted = [device for number, device in devices_by_number.items()
-                            if _is_open_in_kernel(machine, number)]
-        if not held_mounts and not lazily_unmounted:
-            return ""
-        if machine.clock.monotonic() + PAUSE > deadline:
-            return _describe_held_disk(machine, held_mounts, lazily_unmounted)
-        if on_hidden_user and not held_mounts:
-            for number in devices_by_number:
-                with contextlib.suppress(errors.Failed):    # the next round checks the disk again
-                    for process in machine.processes.find_using(number):
-                        on_hidden_user(process)
-        machine.clock.sleep(PAUSE)
-    return ""
+def guarded_devices(cib: Cib, guard: str) -> GuardedDevices:
+    """Return the devices of the Filesystem resources that start after a guard."""
+    devices = GuardedDevices([], [])
+    for resource in _filesystems_after(cib, guard):
+        names = devices.possible if resource.is_uncertain("device") else devices.certain
+        names.extend(resource.possible("device"))
+    return devices
 
 
 # Where the disks are mounted
 
 def mounts_of(machine: Machine, device_numbers: Iterable[str]) -> list[HeldMount]:
     """Return all mounts of these devices: first in our mount namespace, then in the others."""
-    namespaces = {machine.files.link("/proc/self/ns/mnt"): "self"}
-    for process in sorted(filter(str.isdigit, machine.files.names("/proc")), key=int):
-        try:
-            namespaces.setdefault(machine.files.link(f"/proc/{process}/ns/mnt"), process)
-        except errors.Failed:
-            continue        # the process has just exited
     held_mounts = []
-    for process in namespaces.values():
+    for process, *_ in processes_by_namespace(machine).values():
         try:
             held_mounts += [HeldMount(process, mount) for mount in mounts.mounts(machine, process)
-                            if _device_of(machine, mount) in device_numbers]
+                            if device_of(machine, mount) in device_numbers]
         except mounts.MountTableDamaged:
             if process == "self":
                 raise
     return held_mounts
 
 
-def _device_of(machine: Machine, mount: Mount) -> str:
+def processes_by_namespace(machine: Machine) -> dict[str, list[str]]:
+    """Return the pids in each mount namespace. Our own comes first, and begins with "self"."""
+    namespaces = {machine.files.link("/proc/self/ns/mnt"): ["self"]}
+    for process in sorted(filter(str.isdigit, machine.files.names("/proc")), key=int):
+        try:
+            namespace = machine.files.link(f"/proc/{process}/ns/mnt")
+        except errors.Failed:
+            continue        # the process has just exited
+        namespaces.setdefault(namespace, []).append(process)
+    return namespaces
+
+
+def device_of(machine: Machine, mount: Mount) -> str:
     """Return the number of the device that is mounted; "" unless it is a disk file system.
 
     For btrfs, the mount table shows a virtual number, so the number is looked up from the source
@@ -165,60 +143,6 @@ def _device_of(machine: Machine, mount: Mount) -> str:
     if mount.fstype == "btrfs":
         return disks.device_number(machine, mount.source)
     return mount.device if mounts.kind_of(mount.fstype) is mounts.DISK else ""
-
-
-def _mounted_by_resources(machine: Machine, cib: Cib, node: str,
-                          device_numbers: Iterable[str]) -> set[str]:
-    """Return the numbers of those devices that a Filesystem resource has mounted on this node."""
-    used = set(device_numbers)
-    for pause in (0.0, PAUSE):
-        # This node's copy of the CIB may still show a resource that stopped a moment ago. So if a
-        # device seems to be in use, ask again after a pause.
-        machine.clock.sleep(pause if used else 0.0)
-        nodes_by_resource = pacemaker.status(machine, QUERY_TIMEOUT).places if used else {}
-        used &= {device_number(machine, resource.value("device")) for resource in filesystems(cib)
-                 if node.lower() in map(str.lower, nodes_by_resource.get(resource.identifier, ()))}
-    return used
-
-
-def _unmount(machine: Machine, held: HeldMount) -> None:
-    """Try to unmount once, unless another mount now covers the mount point.
-
-    A lazy unmount is never used, because it would only hide the mount.
-    """
-    mount_point = held.mount.mount_point
-    namespace_option = [] if held.process == "self" else ["--namespace", held.process]
-    try:
-        current = mounts.mounts(machine, held.process).find(mount_point)
-        if current.identifier == held.mount.identifier:
-            machine.children.run(["umount", *namespace_option, mount_point],
-                                 timeout=UNMOUNT_TIMEOUT)
-    except errors.MailhaError:
-        pass        # the caller checks which mounts remain
-
-
-def _is_open_in_kernel(machine: Machine, number: str) -> bool:
-    """Return True if the kernel has the file system open, even without a visible mount.
-
-    This happens if a process had a file open during a lazy unmount (umount -l).
-    """
-    name = disks.device_name(machine, number)
-    return bool(name) and any(machine.files.exists(f"/sys/fs/{kind}/{name}")
-                              for kind in ("ext4", "xfs", "f2fs"))
-
-
-def _describe_held_disk(machine: Machine, held_mounts: list[HeldMount],
-                        lazily_unmounted: list[str]) -> str:
-    """Return a message that says which disk is still in use, and where."""
-    if not held_mounts:
-        return (f"{lazily_unmounted[0]} is still in use by a process that had a file open during "
-                "the unmount")
-    held = held_mounts[0]
-    message = f"{held.mount.source} is mounted at {held.mount.mount_point}"
-    if held.process == "self":
-        return message
-    program = read_sys_file(machine, f"/proc/{held.process}/comm")
-    return f"{message} for process {held.process} ({program})"
 
 
 # Which disks belong to a guard
@@ -256,7 +180,7 @@ def device_number(machine: Machine, device: str) -> str:
         if machine.files.exists(UDEV_LINKS):
             return disks.device_number(machine, disks.udev_link(tag.replace('"', "")))
         answer = machine.children.run(["blkid", "-o", "device", "-t", tag],
-                                      timeout=UNMOUNT_TIMEOUT, accept=(0, 2))
+                                      timeout=BLKID_TIMEOUT, accept=(0, 2))
         matches = answer.stdout.decode("utf-8", "replace").split()
         device = matches[0] if len(matches) == 1 else ""
     elif device.startswith("/") and not device.startswith(disks.DEV):

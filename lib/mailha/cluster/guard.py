@@ -11,7 +11,7 @@ because of them.
 
 A guard holds no process, no address and no mount, so only its state file shows that it is running.
 That file is in /run. After a power loss, the guard therefore counts as stopped, like the rest of
-the group.
+the group. The file lists the devices of the disks, for a stop that cannot read the CIB.
 """
 
 from __future__ import annotations
@@ -24,10 +24,13 @@ from mailha.agent.budget import ActionAlarm
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.state_file import StateFile
 from mailha.agent.values import Name
-from mailha.cluster import cib, devices, disks, mirrors, pacemaker, power, quorum, stonith, watchdog
+from mailha.cluster import (cib, devices, disks, mirrors, pacemaker, power, quorum, renames,
+                            stonith, stray_mounts, watchdog)
 from mailha.cluster.absence import FencedPeers
+from mailha.cluster.disks import GuardedDevices
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors, text_files
-from mailha.node.files import pack
+from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
 
@@ -61,7 +64,7 @@ def start(call: Call, machine: Machine) -> None:
     Raises errors.NotAllowedHere if this node is not allowed to start it.
     Raises errors.Failed if the check cannot be made or the state file cannot be written.
     """
-    state_file = StateFile(machine, DIRECTORY, call.resource)
+    state_file, configuration = StateFile(machine, DIRECTORY, call.resource), None
     if call.in_cluster:
         # 40 % of the time for each of two queries, and 20 % for the disks and the state file.
         warning = stonith.require_start_allowed(machine, node=call.node, resource=call.resource,
@@ -76,11 +79,37 @@ def start(call: Call, machine: Machine) -> None:
             raise errors.NotAllowedHere(
                 f"{held_message}, and would be damaged if the group also mounted it",
                 remedy="unmount it there, then clean up the failure")
+        renames.remove_orphans(call, machine, DIRECTORY)
     else:
         call.log.info("called by hand, outside a cluster: there is no automatic failover, so "
                       "fencing is not checked")
     if not state_file.is_set():
-        state_file.write(pack([], end=False))
+        state_file.write(_list_of_devices(call, machine, configuration))
+
+
+def _devices(call: Call, machine: Machine, configuration: cib.Cib | None) -> GuardedDevices:
+    """Return the devices in the configuration, or else those that the last monitor saw."""
+    if configuration is not None:
+        return disks.guarded_devices(configuration, call.resource)
+    try:
+        listed = unpack(StateFile(machine, DIRECTORY, call.resource).read(), end=False)
+    except (errors.Failed, ValueError):
+        listed = []
+    return GuardedDevices(certain=[], possible=listed)
+
+
+def _list_of_devices(call: Call, machine: Machine, configuration: cib.Cib | None) -> bytes:
+    """Return the content of the state file."""
+    certain, possible = _devices(call, machine, configuration)
+    return pack(filter(str.isprintable, [*certain, *possible]), end=False)
+
+
+def _update_list_of_devices(call: Call, machine: Machine, configuration: cib.Cib) -> None:
+    state_file = StateFile(machine, DIRECTORY, call.resource)
+    content = _list_of_devices(call, machine, configuration)
+    with contextlib.suppress(errors.Failed):        # /run may be full or read-only
+        if state_file.read() != content:
+            state_file.write(content)
 
 
 def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | None) -> None:
@@ -115,6 +144,7 @@ def monitor(call: Call, machine: Machine) -> None:
     A recurring monitor also raises errors.Degraded for a problem with fencing or the disks. It
     reports no problems while Pacemaker is not answering, or if the check runs out of time.
     """
+    renames.inherit_state_file(call, machine, DIRECTORY)
     if not StateFile(machine, DIRECTORY, call.resource).is_set():
         raise errors.NotRunning("the guard has not been started since this node booted")
     if call.in_cluster and call.is_recurring:
@@ -128,7 +158,8 @@ def monitor(call: Call, machine: Machine) -> None:
 
 def _check_fencing(call: Call, machine: Machine) -> None:
     """Raise errors.Degraded for a problem, and errors.Failed if Pacemaker does not answer."""
-    configuration = cib.read(machine, call.time_left() / 4)
+    configuration = cib.read(machine, call.time_left() / 4).on(call.node)
+    _update_list_of_devices(call, machine, configuration)
     # One query for each node, one for the resources, and one for the state of the nodes.
     query_timeout = call.time_left() / (len(configuration.members()) + 2)
     mirrors.update_constraint_and_attribute(machine, configuration, call.resource, call.node,
@@ -142,6 +173,7 @@ def _check_fencing(call: Call, machine: Machine) -> None:
     except errors.NotAllowedHere as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     warning = (result.warning or _watchdog_warning(call, machine, configuration)
+               or disks.find_uncertain_device(configuration, call.resource)
                or disks.find_duplicate_mount(machine, configuration, call.resource)
                or disks.find_filesystem_errors(machine, configuration, call.resource))
     if warning is not None:
@@ -189,35 +221,40 @@ def _still_failed(call: Call, machine: Machine, configuration: cib.Cib, failed: 
 def stop(call: Call, machine: Machine) -> None:
     """Remove the state file. Raises errors.Failed only if a disk of the group stays mounted.
 
-    The other node is about to mount that disk. If there is no state file, nothing was started here,
-    so nothing is unmounted.
+    The other node is about to mount that disk. After a refused start, nothing is unmounted.
     """
     state_file = StateFile(machine, DIRECTORY, call.resource)
-    if call.in_cluster and _was_started(state_file):
+    if call.in_cluster and _was_started(call, machine, state_file):
         held_message = _unmount_stray_mounts(call, machine, _read_configuration(call, machine),
-                                             may_kill=True)
+                                             may_kill=not call.is_manual)
         if held_message:
+            consequence = "" if call.is_manual else "; Pacemaker will fence this node"
             raise errors.Failed(
                 f"{held_message}, and the next node would damage it",
-                remedy="stop the process that is using it; Pacemaker will fence this node")
+                remedy=f"stop the process that is using it{consequence}")
         mirrors.leave(machine, call.resource, call.node, call.log.warning)
     warning = state_file.clear()
     if warning:
         call.log.warning(warning)
 
 
-def _was_started(state_file: StateFile) -> bool:
-    """Return True if the state file exists; False if it does not or cannot be checked."""
+def _was_started(call: Call, machine: Machine, state_file: StateFile) -> bool:
+    """Return True if the state file exists, or if a monitor has missed it; False if unknown."""
     try:
-        return state_file.is_set()
+        if state_file.is_set():
+            return True
+        failures = pacemaker.status(machine, min(5.0, call.time_left() / 4)).failures
     except errors.Failed:
         return False
+    missed = (call.resource, call.node, "monitor", str(errors.NOT_RUNNING))
+    return any((failure.resource, failure.node, failure.action, failure.code) == missed
+               for failure in failures)
 
 
 def _read_configuration(call: Call, machine: Machine) -> cib.Cib | None:
     """Return the cluster's configuration; None, with a warning, if it cannot be read."""
     try:
-        return cib.read(machine, min(5.0, call.time_left() / 4))
+        return cib.read(machine, min(5.0, call.time_left() / 4)).on(call.node)
     except errors.Failed as error:
         call.log.warning(f"{_DISKS_UNKNOWN}: {error}")
         return None
@@ -229,20 +266,18 @@ def _unmount_stray_mounts(call: Call, machine: Machine, configuration: cib.Cib |
 
     The result is "" if all disks are free, or if the mounts cannot be checked.
 
-    may_kill: kill what a lazy unmount has hidden from the Filesystem agent, such as a shell in
+    may_kill: kill what the Filesystem agent cannot see, such as a container, or a shell in
         Postfix's queue. Otherwise fencing would kill it, together with the node.
     """
     def kill(process: Process) -> None:
-        call.log.warning(f"process {process.pid} ({process.executable}) keeps an unmounted disk "
-                         "open; sending SIGKILL")
+        call.log.warning(f"process {process.pid} ({process.executable}) keeps a disk of the group "
+                         "in use; sending SIGKILL")
         machine.processes.signal(process, signal.SIGKILL)
 
-    if configuration is None:
-        return ""
     try:
-        return disks.unmount_stray_mounts(machine, configuration, call.resource, call.node,
-                                          min(UNMOUNT_TIMEOUT, call.time_left() / 2),
-                                          kill if may_kill else None)
+        return stray_mounts.unmount(machine, configuration, _devices(call, machine, configuration),
+                                    min(UNMOUNT_TIMEOUT, call.time_left() / 2),
+                                    kill if may_kill else None)
     except errors.Failed as error:
         call.log.warning(f"{_DISKS_UNKNOWN}: {error}")
         return ""
@@ -307,7 +342,8 @@ fence-reaction other than panic, and timeouts that are too short relative to one
 The monitor action reports later problems as "degraded" (190), which does not stop or move anything.
 These problems are: STONITH has been disabled, a fencing device has failed or matches no node, a
 setting lets Pacemaker start resources without fencing (requires=nothing, startup-fencing=false), a
-second resource mounts one of the group's disks, or ext4 has recorded errors on such a disk. If the
+second resource mounts one of the group's disks, the device of such a disk depends on a rule about
+anything but the node's name, or ext4 has recorded errors on such a disk. If the
 guard is ordered before DRBD, it also shows why the second copy of the data is missing, and when it
 is expected to be complete again. crm_mon -A shows this as a node attribute named after this
 resource. While the other node's disk is in a failed state or is being synced, the monitor and stop
@@ -316,8 +352,9 @@ actions prevent that node from being promoted; see mailha-drbd(8).
 A disk whose resource starts after the guard, either in the same group or through order and
 colocation constraints, must not be mounted by anything else. The start and stop actions unmount the
 disk if a container, a service with a private mount namespace, or a manual mount still holds it. If
-the disk is busy, a start is refused (5). A stop fails in that case, so that the node is fenced
-before the next node mounts the disk.
+the disk is busy, a start is refused (5). A stop then kills the processes that use the disk, and all
+processes of a container whose copy cannot be unmounted. If the disk still stays mounted, the stop
+fails, so that the node is fenced before the next node mounts the disk.
 
 Manual failover: without STONITH, a node cannot know that the other node is down. In every guard in
 the cluster, set manual_node to the only node that may run the group. To fail over, make sure that
@@ -342,4 +379,5 @@ that the group is stopped on it. Then set this parameter to the name of the othe
         Action("reload-agent", reload_agent, timeout=20),
     ),
     findings=findings,
+    before=join_cluster,
 )

@@ -52,7 +52,7 @@ def clone_of(configuration: Cib, resource: str) -> str:
     """Return the id of the clone that manages a DRBD resource; "" if there is none."""
     return next((primitive.containers[0] for primitive in all_resources(configuration)
                  if primitive.agent == AGENT and primitive.is_cloned
-                 and primitive.value("drbd_resource") == resource), "")
+                 and resource in primitive.values("drbd_resource")), "")
 
 
 def promoted_role(configuration: Cib) -> str:
@@ -157,8 +157,10 @@ def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str
                           ) -> dict[str, drbd.Mirror]:
     """Return the DRBD resources that are promoted after a guard. Raises errors.Failed."""
     after = started_after(configuration, guard)
-    names = [primitive.value("drbd_resource") for primitive in all_resources(configuration)
-             if primitive.agent == AGENT and primitive.identifier in after]
+    names = []
+    for primitive in all_resources(configuration):
+        if primitive.agent == AGENT and primitive.identifier in after:
+            names += primitive.possible("drbd_resource")
     running = drbd.status(machine, GUARD_TIMEOUT) if names else {}
     return {name: running[name] for name in names if name in running}
 

@@ -225,6 +225,10 @@ class Status:
                        if event.get("status") == "success"
                        and event.get("action") in ("off", "reboot")}
 
+    def is_active_on(self, resource: str, node: str) -> bool:
+        """Return True if a resource is active on a node. Node names are case-insensitive."""
+        return node.lower() in map(str.lower, self.places.get(resource, ()))
+
     def is_last_chance(self, resource: str, node: str) -> bool:
         """Return True if one more failure bars a resource here, and no other node can take it."""
         is_near_threshold = False

@@ -33,9 +33,11 @@ class MailhaError(Exception):
 
     reason: what was found, where, and which rule it breaks.
     remedy: what the administrator can do about it; empty if there is nothing to do.
+    is_lasting: True if this kind of problem fails each start until the administrator fixes it.
     """
 
     code = ERR_GENERIC
+    is_lasting = False
 
     def __init__(self, reason: str, *, remedy: str = "") -> None:
         super().__init__(reason)
@@ -76,6 +78,7 @@ class NotAllowedHere(MailhaError):
     """
 
     code = ERR_INSTALLED
+    is_lasting = True
 
 
 class NotInstalled(NotAllowedHere):
@@ -90,6 +93,7 @@ class WrongParameter(MailhaError):
     """
 
     code = ERR_CONFIGURED
+    is_lasting = True
 
 
 class NotRunning(MailhaError):

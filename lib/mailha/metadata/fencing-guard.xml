@@ -48,7 +48,8 @@ fence-reaction other than panic, and timeouts that are too short relative to one
 The monitor action reports later problems as "degraded" (190), which does not stop or move anything.
 These problems are: STONITH has been disabled, a fencing device has failed or matches no node, a
 setting lets Pacemaker start resources without fencing (requires=nothing, startup-fencing=false), a
-second resource mounts one of the group's disks, or ext4 has recorded errors on such a disk. If the
+second resource mounts one of the group's disks, the device of such a disk depends on a rule about
+anything but the node's name, or ext4 has recorded errors on such a disk. If the
 guard is ordered before DRBD, it also shows why the second copy of the data is missing, and when it
 is expected to be complete again. crm_mon -A shows this as a node attribute named after this
 resource. While the other node's disk is in a failed state or is being synced, the monitor and stop
@@ -57,8 +58,9 @@ actions prevent that node from being promoted; see mailha-drbd(8).
 A disk whose resource starts after the guard, either in the same group or through order and
 colocation constraints, must not be mounted by anything else. The start and stop actions unmount the
 disk if a container, a service with a private mount namespace, or a manual mount still holds it. If
-the disk is busy, a start is refused (5). A stop fails in that case, so that the node is fenced
-before the next node mounts the disk.
+the disk is busy, a start is refused (5). A stop then kills the processes that use the disk, and all
+processes of a container whose copy cannot be unmounted. If the disk still stays mounted, the stop
+fails, so that the node is fenced before the next node mounts the disk.
 
 Manual failover: without STONITH, a node cannot know that the other node is down. In every guard in
 the cluster, set manual_node to the only node that may run the group. To fail over, make sure that

@@ -100,7 +100,12 @@ class ConnectedChild:
 
 
 class Children:
-    """Runs programs and functions in child processes."""
+    """Runs programs and functions in child processes.
+
+    trace: receives a line for the start and for the end of each program.
+    """
+
+    trace: Callable[[str], None] | None = None
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"",
             environment: Mapping[str, str] | None = None,
@@ -115,6 +120,7 @@ class Children:
         """
         deadline = time.monotonic() + timeout
         command = [str(argument) for argument in argv]
+        self._trace("running", *command)
         try:
             # Use an in-memory file, because a write to a pipe blocks until the program reads.
             with open(os.memfd_create("stdin"), "w+b") as file:
@@ -139,9 +145,14 @@ class Children:
                 f"{format_command(command)} {problem}{stuck if child.returncode is None else ''}",
                 command=command, stdout=stdout, stderr=stderr)
         result = ChildResult(child.returncode, stdout, stderr)
+        self._trace(command[0], describe_exit(result.code))
         if result.code not in accept:
             raise exit_error(command, result)
         return result
+
+    def _trace(self, *words: str) -> None:
+        if self.trace is not None:
+            self.trace(" ".join(words))
 
     def connect(self, argv: Sequence[str], *, environment: Mapping[str, str]) -> ConnectedChild:
         """Start a program for a dialogue. The caller must call finish(). Raises ChildFailed."""
@@ -218,6 +229,7 @@ class Children:
         Returns as soon as the program has been executed. Raises ChildMissing or ChildFailed.
         """
         command = [str(argument) for argument in argv]
+        self._trace("starting the daemon", command[0])
         try:
             target = os.open(output or "/dev/null", os.O_WRONLY | os.O_CREAT | os.O_APPEND
                              | os.O_NOFOLLOW | os.O_CLOEXEC, 0o640)

@@ -8,13 +8,15 @@ files that config-sync copies are listed in the package's `config_sync` module.
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass, field
 from fnmatch import fnmatch
-from typing import Any, Collection, Iterable, Mapping, Sequence
+from typing import Any, Callable, Collection, Iterable, Mapping, Sequence
 
 from mailha.agent.declaration import VALIDATE, Agent, Call
 from mailha.agent.output import Output
 from mailha.agent.values import Invalid
+from mailha.cluster import secrets
 from mailha.cluster.cib import Cib, Resource
 from mailha.common import errors
 from mailha.node import packages
@@ -194,22 +196,6 @@ class Product:
                         for candidate in self.agent.parameters if candidate.name == parameter)
         return declared.type.parse(text) if text else declared.default_value()
 
-    def validation_call(self, machine: Machine, cib: Cib, resource: Resource,
-                        timeout: float = 20.0) -> Call | None:
-        """Return a validate-all call for a resource; None if its parameters are not certain."""
-        for group in map(cib.by_id, resource.containers):
-            if group is not None and group.find("instance_attributes/*") is not None:
-                return None
-        environment = {"OCF_RESOURCE_INSTANCE": resource.identifier,
-                       "OCF_RESKEY_CRM_meta_timeout": f"{timeout * 1000:.0f}"}
-        for parameter in self.agent.parameters:
-            if len(resource.values(parameter.name)) > 1:
-                return None
-            environment[f"OCF_RESKEY_{parameter.name}"] = resource.value(parameter.name)
-        call = Call(self.agent, VALIDATE, environment, machine.clock.monotonic)
-        call.log = _NoLog(self.agent.name, {})
-        return None if call.problems else call
-
     # The installation on a machine
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
@@ -368,6 +354,33 @@ class ManagedResource:
             if value not in values:
                 values.append(value)
         return values
+
+
+def validation_call(machine: Machine, agent: Agent, resource: Resource, timeout: float = 20.0
+                    ) -> Call:
+    """Return a validate-all call with the parameters that Pacemaker would pass on this node.
+
+    Raises errors.Failed if they are unknown.
+    """
+    values = {}
+    for parameter in agent.parameters:
+        if len(resource.values(parameter.name)) > 1:
+            raise errors.Failed(f"its parameter {parameter.name} depends on a rule")
+        values[parameter.name] = resource.value(parameter.name)
+        if values[parameter.name] == secrets.PLACEHOLDER:
+            values[parameter.name] = secrets.read(machine, resource.identifier, parameter.name)
+    return call_with(agent, resource.identifier, values, timeout, machine.clock.monotonic)
+
+
+def call_with(agent: Agent, resource: str, values: Mapping[str, str], timeout: float = 20.0,
+              monotonic: Callable[[], float] = time.monotonic) -> Call:
+    """Return a silent validate-all call with these parameters."""
+    environment = {"OCF_RESOURCE_INSTANCE": resource,
+                   "OCF_RESKEY_CRM_meta_timeout": f"{timeout * 1000:.0f}",
+                   **{f"OCF_RESKEY_{name}": value for name, value in values.items()}}
+    call = Call(agent, VALIDATE, environment, monotonic)
+    call.log = _NoLog(agent.name, {})
+    return call
 
 
 def operations(agent: Agent) -> list[str]:

@@ -13,6 +13,7 @@ from typing import Any, Callable, Iterable, Iterator, Mapping, NamedTuple, Optio
 
 from mailha.agent.declaration import Agent, Call, Parameter
 from mailha.agent.values import Choice, Invalid, Path, Port, User
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node.files import read_beginning
 from mailha.node.machine import Machine
@@ -20,7 +21,7 @@ from mailha.node.processes import runs_any_program
 from mailha.node.sockets import ANY_ADDRESS
 from mailha.products.cyrus import storage_check, storage_rules
 from mailha.services import guards, managers, updating
-from mailha.services.actions import actions
+from mailha.services.actions import actions, with_fencing
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, disk_timeout, require_stonith
 from mailha.services.release import VersionCheck
@@ -89,7 +90,10 @@ def declare(
         long=f"{description.strip()}\n\n{guards.DESCRIPTION}\n\n{updating.DESCRIPTION}",
         parameters=tuple(parameters),
         actions=actions(functools.partial(DaemonServer, daemon), to_start=180, to_stop=180),
-        findings=lambda call, machine: DaemonValidation(daemon, call, machine).findings(),
+        findings=with_fencing(
+            lambda call, machine: DaemonValidation(daemon, call, machine).findings()
+        ),
+        before=join_cluster,
     )
 
 

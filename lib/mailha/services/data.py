@@ -46,6 +46,8 @@ class DiskFailed(errors.Failed):
 class NotMounted(errors.Failed):
     """The data is not mounted at its directory, or the mount is unusable."""
 
+    is_lasting = True
+
 
 def require(machine: Machine, directory: str, *, timeout: float) -> str:
     """Check that the data is mounted at a directory, and return the mount point.

@@ -157,6 +157,18 @@ def write(machine: Machine, unit: str, guard: str) -> None:
     machine.files.write_atomic(path, guard.encode("utf-8"), 0o644)
 
 
+def hand_over(machine: Machine, units: Iterable[str], former: str, resource: str, timeout: float
+              ) -> None:
+    """Give the guards of running units to a resource that has a new name. Raises errors.Failed."""
+    guarded = [unit for unit in units if unit and owner(machine, unit) == former]
+    for unit in guarded:
+        guard = (content(machine, unit) or "").replace(f"{MARK}{former}\n", f"{MARK}{resource}\n")
+        write(machine, unit,
+              guard.replace(f"={_record_path(former)}\n", f"={_record_path(resource)}\n"))
+    if guarded:
+        machine.systemd.reload(timeout=timeout)
+
+
 def uninstall(machine: Machine, unit: str) -> bool:
     """Remove the guard of a unit. Return True if it had one, so that systemd must be reloaded.
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 from typing import Any
 
 from mailha.agent.declaration import Call
+from mailha.cluster import renames
 from mailha.common import errors
 from mailha.node.cgroups import default_path
 from mailha.node.files import FileLock, pack, resource_path, unpack
@@ -211,8 +212,16 @@ def without_others(call: Call, machine: Machine, group: Group) -> Group:
 
     If a service is in two resources by mistake, a probe of the idle resource would find it running,
     and the stop that follows would take it away from the other resource.
+
+    A record counts only while the cluster has its resource. Nothing else would stop the services.
     """
     others = units_of_others(machine, group)
+    try:
+        removed = renames.missing(call, machine, others.values())
+    except errors.Failed as error:
+        call.log.warning(f"the records of other resources are ignored: {error}")
+        return group
+    others = {unit: owner for unit, owner in others.items() if owner not in removed}
     taken = [service for service in group.services if service.unit in others]
     if not taken:
         return group

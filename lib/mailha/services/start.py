@@ -58,8 +58,6 @@ def start(server: MailServer) -> None:
 def _require_single_node(server: MailServer) -> None:
     """Raise errors.NotAllowedHere unless the cluster ensures that only this node runs the group.
 
-    Reads the 'require_stonith' and 'manual_node' parameters.
-
     Raises errors.WrongParameter if the resource is cloned and accesses the data.
     """
     call = server.call
@@ -68,12 +66,20 @@ def _require_single_node(server: MailServer) -> None:
         raise errors.WrongParameter(
             f"the resource is in a clone of {clone_max} instances, and two servers would destroy "
             "the data", remedy="remove it from the clone, or set clone-max=1")
+    require_fencing(call, server.machine)
+
+
+def require_fencing(call: Call, machine: Machine) -> None:
+    """Raise errors.NotAllowedHere unless STONITH, 'require_stonith' or 'manual_node' allow a start.
+
+    Raises errors.Failed if that is unknown.
+    """
     if not call.parameters["require_stonith"]:
         return
     if not call.in_cluster:
         call.log.info("called by hand, so there is no automatic failover: STONITH is not checked")
         return
-    warning = stonith.require_start_allowed(server.machine, node=call.node, resource=call.resource,
+    warning = stonith.require_start_allowed(machine, node=call.node, resource=call.resource,
                                             manual_node=call.parameters["manual_node"],
                                             timeout=min(CIB_TIMEOUT,
                                                         call.time_left() * SHARE_OF_CIB))

@@ -29,6 +29,8 @@ START_FAILS = "after a restart or a failover the server will not start, and no u
 class MissingAddress(errors.Failed):
     """A service must listen on an address that this node does not have."""
 
+    is_lasting = True
+
 
 class Validation:
     """Validates that this node can run a group. Each product has a subclass.

@@ -8,9 +8,32 @@ from typing import Iterator
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Address, Boolean, Path, Seconds
+from mailha.cluster import renames
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.address_move import MAX_REPEATS, PAUSES, AddressMove, MoveRequest, output_file
+from mailha.site.address_move import (
+    DIRECTORY,
+    MAX_REPEATS,
+    PAUSES,
+    AddressMove,
+    MoveRequest,
+    output_file,
+)
+
+
+def _prepare(call: Call, machine: Machine) -> None:
+    """End the command of a renamed or deleted resource, which would keep fetching the address."""
+    join_cluster(call, machine)
+    if call.is_recurring:
+        return
+    try:
+        names = renames.other_names(call, machine, DIRECTORY)
+        started = [name for name in names if not name.endswith((".progress", ".output"))]
+        for name in renames.orphans(call, machine, started):
+            AddressMove(machine, name).end()
+    except errors.Failed as error:
+        call.log.warning(f"cannot end the command of a removed resource: {error}")
 
 
 def start(call: Call, machine: Machine) -> None:
@@ -119,4 +142,5 @@ Its output goes only to {output_file("RESOURCE")}.""",
         Action("monitor", monitor, timeout=40, interval=20),
     ),
     findings=findings,
+    before=_prepare,
 )

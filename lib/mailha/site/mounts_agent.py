@@ -14,6 +14,8 @@ from typing import Iterator, Mapping, Sequence
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.values import Seconds
+from mailha.cluster import renames
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node import mounts, parents
 from mailha.node.commands import ChildFailed
@@ -40,6 +42,18 @@ RETRY_INTERVAL = 0.2
 
 CATCH_UP_SHARE = 0.7
 """The fraction of its remaining time that the start may spend on the configuration."""
+
+
+def _prepare(call: Call, machine: Machine) -> None:
+    """Take over the record of a renamed resource. A node has only one site."""
+    join_cluster(call, machine)
+    try:
+        for name in renames.orphans(call, machine, renames.other_names(call, machine, DIRECTORY)):
+            _record(machine, call.resource, {**_recorded_mounts(machine, name),
+                                             **_recorded_mounts(machine, call.resource)})
+            machine.files.remove(resource_path(DIRECTORY, name))
+    except errors.Failed as error:
+        call.log.warning(f"cannot take over the record of a renamed resource: {error}")
 
 
 def start(call: Call, machine: Machine) -> None:
@@ -278,4 +292,5 @@ third of the stop timeout is used."""),
              Action("monitor", monitor, timeout=40, interval=30),
              Action("reload-agent", reload_agent, timeout=20)),
     findings=findings,
+    before=_prepare,
 )

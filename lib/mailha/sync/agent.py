@@ -25,9 +25,12 @@ from typing import Any, Iterable, Iterator, Mapping
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Boolean, Choice, Path, Paths, Words
-from mailha.cluster.cib import Cib, read
+from mailha.cluster import boot, pacemaker, renames
+from mailha.cluster.cib import MAX_SIZE, Cib, CibUnreadable, find, parse, read
+from mailha.cluster.constraints import needed_by
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
-from mailha.node import mounts, paths
+from mailha.node import cgroups, mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.services import contents
@@ -35,7 +38,7 @@ from mailha.sync import accounts, control, hooks, selection, settings
 from mailha.sync.cluster import NONE, delete_attributes, settings_of
 from mailha.sync.generation import SyncState, increment_in_cluster, increment_in_file
 from mailha.sync.profiles import PROFILES, SITE
-from mailha.sync.settings import STATE_DIRECTORY, SyncPlaces, SyncSettings
+from mailha.sync.settings import RUN_DIRECTORY, STATE_DIRECTORY, SyncPlaces, SyncSettings
 
 PARAMETERS = (
     Parameter("profile", Choice(*PROFILES, SITE, NONE), required=True,
@@ -122,6 +125,9 @@ def start(call: Call, machine: Machine) -> None:
         _wait_for_sender(call, machine)
         call.log.info("the sender is already running")
         return
+    if call.is_manual and not call.parameters["generation_dir"]:
+        _require_active_node(call, machine)
+    _stop_orphans(call, machine)
     new_settings = settings_of(call, _read_cib(call, machine), generation=0)
     selection.select(machine, new_settings)         # only to validate the parameters
     new_settings.generation = next_generation(call, machine, new_settings.node)
@@ -144,36 +150,85 @@ def start(call: Call, machine: Machine) -> None:
                   f"{', '.join(new_settings.peers) or 'all paired nodes'}")
 
 
+def _require_active_node(call: Call, machine: Machine) -> None:
+    """Raise errors.Failed if a start by hand could let the standby overwrite the active node.
+
+    With generation_dir, the mounted disk shows which node is active.
+    """
+    configuration = _read_cib(call, machine)
+    if configuration is None:
+        if _is_in_stored_configuration(call, machine):
+            raise errors.Failed(
+                "Pacemaker is not running here, so this node may be the standby, and would "
+                "overwrite the active node's files", remedy="start the cluster on this node")
+        return
+    needed = needed_by(configuration, [call.resource]) - {call.resource}
+    status = pacemaker.status(machine, min(MAX_CIB_TIMEOUT, call.time_left() / 4))
+    if absent := sorted(name for name in needed if not status.is_active_on(name, call.node)):
+        raise errors.Failed(
+            f"'{absent[0]}' is not active on {call.node}, so this node may be the standby, and "
+            "would overwrite the active node's files",
+            remedy="let the cluster start the mail service, and run the command on its node")
+
+
+def _is_in_stored_configuration(call: Call, machine: Machine) -> bool:
+    try:
+        stored = parse(machine.files.read(boot.STORED_CIB, 8 * MAX_SIZE))
+    except (OSError, CibUnreadable):
+        return False
+    return find(stored, call.resource) is not None
+
+
 def reload(call: Call, machine: Machine) -> None:
     """Pass changed parameters to the sender.
 
     Raises errors.Failed if no sender is running, or if the sender rejects the parameters. In that
-    case it keeps its old settings.
+    case it keeps its old settings. It also keeps them if no start would accept the parameters; the
+    monitor reports that.
     """
     old_settings = settings.read(machine, call.resource)
     new_settings = settings_of(call, _read_cib(call, machine),
                                generation=old_settings.generation)
-    selection.select(machine, new_settings)         # only to validate the parameters
+    try:
+        selection.select(machine, new_settings)
+    except errors.WrongParameter as error:
+        call.log.warning(f"the sender keeps its old parameters: {error}")
+        return
     _merge_accounts(call, machine, new_settings)
     _apply_settings(call, machine, old_settings, new_settings)
     call.log.info("the changed parameters are in effect")
 
 
 def stop(call: Call, machine: Machine) -> None:
-    """Stop the sender and verify that it has exited. Raises errors.Failed if it survives SIGKILL.
+    """Stop the sender, also under a former name. Raises errors.Failed if it survives SIGKILL."""
+    _stop_sender(call, machine, call.resource)
+    _stop_orphans(call, machine)
+
+
+def _stop_orphans(call: Call, machine: Machine) -> None:
+    """Stop the senders of renamed or deleted resources. They would go on sending as the standby."""
+    names = renames.other_names(call, machine, RUN_DIRECTORY)
+    started = [name for name in names if machine.files.modified(SyncPlaces(name).settings)]
+    for name in renames.orphans(call, machine, started):
+        call.log.info(f"stopping the sender of '{name}', which the cluster no longer has")
+        _stop_sender(call, machine, name)
+
+
+def _stop_sender(call: Call, machine: Machine, resource: str) -> None:
+    """Stop a sender and verify that it has exited.
 
     The signal goes directly to the process, because `systemctl stop` could deadlock: while
     Pacemaker is stopping, systemd delays the stop job until Pacemaker has exited, and Pacemaker
     waits for this agent. Removing the settings file prevents systemd from restarting the sender.
     """
     try:
-        machine.files.remove(SyncPlaces(call.resource).settings)
+        machine.files.remove(SyncPlaces(resource).settings)
     except errors.MailhaError as error:
         call.log.warning(f"{error}; until this is fixed, the sender's unit can be started by hand")
     kill_at = machine.clock.monotonic() + min(SIGKILL_DELAY, call.time_left() / 2)
     last_signal = None
     while True:
-        sender = machine.processes.read(control.sender_pid(machine, call.resource))
+        sender = machine.processes.read(_sender_pid(machine, resource))
         if sender is None:
             break
         if call.time_left() < MIN_TIME_LEFT:
@@ -185,7 +240,15 @@ def stop(call: Call, machine: Machine) -> None:
             machine.processes.signal(sender, signal_number)
         machine.clock.sleep(POLL_INTERVAL)
     if call.in_cluster:
-        delete_attributes(machine, call.resource)
+        delete_attributes(machine, resource)
+
+
+def _sender_pid(machine: Machine, resource: str) -> int:
+    """Return the pid of a sender, or 0. Its unit also shows a sender whose lock file has gone."""
+    places = SyncPlaces(resource)
+    if machine.files.exists(places.sender_lock) or not machine.systemd.running():
+        return control.sender_pid(machine, resource)
+    return min(machine.cgroups.processes(cgroups.default_path(places.unit)), default=0)
 
 
 def monitor(call: Call, machine: Machine) -> None:
@@ -430,4 +493,5 @@ finite score, as shown in the examples.
     ),
     check=contradictions,
     findings=findings,
+    before=join_cluster,
 )

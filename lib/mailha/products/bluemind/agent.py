@@ -10,11 +10,12 @@ from typing import Any, Iterable, Mapping
 
 from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Path, Paths, Release, Seconds, Words
+from mailha.cluster.manual_calls import join_cluster
 from mailha.products.bluemind.mailserver import BlueMind
 from mailha.products.bluemind.profile import CONFIGURATION_DIRECTORY, DOCUMENTS, RELEASES, SERVICES
 from mailha.products.bluemind.validation import findings
 from mailha.services import guards, updating
-from mailha.services.actions import actions
+from mailha.services.actions import actions, with_fencing
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
 DEFAULT_OPTIONAL_SERVICES = " ".join(name for name, service in SERVICES.items() if service.optional)
@@ -122,5 +123,6 @@ before the services. The resource does not run other units, such as memcached an
     parameters=PARAMETERS,
     actions=actions(BlueMind, to_start=900, to_stop=600, to_answer=90),
     check=contradictions,
-    findings=findings,
+    findings=with_fencing(findings),
+    before=join_cluster,
 )

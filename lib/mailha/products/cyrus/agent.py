@@ -7,12 +7,13 @@ from typing import Any, Iterable, Mapping
 
 from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Address, Choice, Path, User
+from mailha.cluster.manual_calls import join_cluster
 from mailha.node.sockets import canonical
 from mailha.products.cyrus.mailserver import Cyrus
 from mailha.products.cyrus.profile import USER
 from mailha.products.cyrus.validation import findings
 from mailha.services import guards, updating
-from mailha.services.actions import actions
+from mailha.services.actions import actions, with_fencing
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
 PARAMETERS = (
@@ -138,5 +139,6 @@ nodes, because it would listen on every address.
     parameters=PARAMETERS,
     actions=actions(Cyrus, to_start=600, to_stop=300),
     check=contradictions,
-    findings=findings,
+    findings=with_fencing(findings),
+    before=join_cluster,
 )

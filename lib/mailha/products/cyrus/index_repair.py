@@ -269,8 +269,8 @@ def _mount_points(machine: Machine) -> list[str]:
     directories = contents.directories(machine)
     try:
         configuration = cib.read(machine, CIB_TIMEOUT)
-        directories += [resource.value("directory")
-                        for resource in disks.filesystems(configuration)]
+        for resource in disks.filesystems(configuration):
+            directories += resource.possible("directory")
     except errors.MailhaError:
         pass                # without a cluster, only the fstab counts
     try:

@@ -19,7 +19,7 @@ from mailha.products.cyrus.imapd import SASLDB
 from mailha.products.cyrus.index import COUNTER_FILE
 from mailha.products.cyrus.profile import CONFIGURATION, PROGRAM_DIRECTORIES, SERVICES, USER, unit
 from mailha.products.product import (Accounts, MailboxState, ManagedResource, Primitive, Product,
-                                     Volume, operations)
+                                     Volume, operations, validation_call)
 from mailha.services.service import Service
 
 POSTFIX_SASL = ("/etc/postfix/sasl/smtpd.conf", "/etc/sasl2/smtpd.conf")
@@ -93,8 +93,13 @@ class CyrusProduct(Product):
             return []
         settings = []
         for resource in all_resources(cib):
-            call = resource.agent == self.type and self.validation_call(machine, cib, resource)
-            if call:
+            if resource.agent != self.type:
+                continue
+            try:
+                call = validation_call(machine, self.agent, resource)
+            except errors.MailhaError:
+                continue        # the test of the next start reports that
+            if not call.problems:
                 settings += validation.dangers(call, machine)
         return settings
 

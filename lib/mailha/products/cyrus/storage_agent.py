@@ -13,9 +13,12 @@ from __future__ import annotations
 import os
 from typing import Iterable, Iterator, Sequence
 
-from mailha.agent.declaration import Action, Agent, Call, Parameter
+from mailha.agent import next_start
+from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.state_file import StateFile
 from mailha.agent.values import Boolean, Choice, Devices, Path, Paths
+from mailha.cluster import renames
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node.disks import REPAIR_REMEDY
 from mailha.node.files import pack, unpack
@@ -96,12 +99,8 @@ to report a dead disk.
 READ_TIME_FRACTION = 0.2
 """The fraction of the remaining timeout for each file or directory that may be on a slow disk."""
 
-RELOAD = "reload-agent"
-
 PROBE_LEVEL = 10
 """The lowest check level at which the monitor writes to the disks."""
-
-NEXT_START_REFUSED = "the next start will be refused"
 
 
 class Marker(StateFile):
@@ -183,6 +182,7 @@ def start(call: Call, machine: Machine) -> None:
                            f"{call.resource} before Cyrus in the group")
     for warning in dict.fromkeys(messages):
         call.log.warning(warning)
+    renames.remove_orphans(call, machine, DIRECTORY)
     marker.save(verdict.target for verdict in verdicts)
     call.log.info(f"{len(verdicts)} paths in {requirements.configuration} are fit (policy "
                   f"{requirements.policy})")
@@ -256,6 +256,7 @@ def monitor(call: Call, machine: Machine) -> None:
 
     An unresponsive disk is reported as "degraded" for as long as it could still recover.
     """
+    renames.inherit_state_file(call, machine, DIRECTORY)
     begin = machine.clock.monotonic()
     try:
         _require_still_fit(call, machine)
@@ -292,11 +293,6 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
                                 _current_targets(call, survey, requirements, marker))
         if all(verdict.fit for verdict in verdicts):
             break
-    if call.action == RELOAD:
-        try:
-            requirements.refuse_unknown_paths(verdict.target for verdict in verdicts)
-        except errors.NotAllowedHere as error:
-            call.log.warning(f"{NEXT_START_REFUSED}: {error}")
     _add_new_paths_to_marker(call, marker, verdicts)
     # The running Cyrus does not depend on requirements that were added after the start, so those
     # must not fail the monitor.
@@ -320,8 +316,10 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
             _report_degraded(call, full_disk_finding.reason, full_disk_finding.remedy)
     reason, remedy = storage_check.describe_unfit(verdicts)
     filesystem_errors = next((verdict.damage for verdict in verdicts if verdict.damage), "")
-    if reason:
-        _report_degraded(call, f"{NEXT_START_REFUSED}: {reason}", remedy)
+    if reason and any(verdict.is_outage for verdict in verdicts):
+        _report_degraded(call, reason, remedy)      # the other node may still reach the disk
+    elif reason:
+        _report_degraded(call, f"{next_start.REFUSED}: {reason}", remedy)
     elif filesystem_errors:
         _report_degraded(call, filesystem_errors, REPAIR_REMEDY)
 
@@ -436,12 +434,6 @@ def _stop(call: Call, machine: Machine) -> None:
         call.log.warning(warning)
 
 
-def _reload_agent(call: Call, machine: Machine) -> None:
-    """Run the monitor with the changed parameters, and fail if it fails."""
-    monitor(call, machine)
-    call.log.info("the changed parameters are in force")
-
-
 AGENT = Agent(
     "cyrus-storage",
     short="Allows Cyrus to start only on suitable storage",
@@ -479,7 +471,8 @@ running", regardless of what is mounted. The stop action changes no data and alw
         Action("stop", _stop, timeout=20),
         Action("monitor", monitor, timeout=30, interval=30, depth=0),
         Action("monitor", monitor, timeout=60, interval=120, depth=10),
-        Action("reload-agent", _reload_agent, timeout=30),
+        Action("reload-agent", reload_agent, timeout=30),
     ),
     findings=findings,
+    before=join_cluster,
 )

@@ -5,10 +5,11 @@ from __future__ import annotations
 
 from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Boolean
+from mailha.cluster.manual_calls import join_cluster
 from mailha.products.dovecot.mailserver import Dovecot
 from mailha.products.dovecot.validation import findings
 from mailha.services import guards, updating
-from mailha.services.actions import actions
+from mailha.services.actions import actions, with_fencing
 from mailha.services.parameters import MANUAL_NODE, require_stonith
 
 AGENT = Agent(
@@ -58,5 +59,6 @@ Set this to false only if they are meant to be on the node's system disk."""),
         MANUAL_NODE,
     ),
     actions=actions(Dovecot, to_start=180, to_stop=180),
-    findings=findings,
+    findings=with_fencing(findings),
+    before=join_cluster,
 )

@@ -10,12 +10,13 @@ from typing import Any, Iterable, Mapping
 
 from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Choice, Path, Words
+from mailha.cluster.manual_calls import join_cluster
 from mailha.products.kopano.mailserver import Kopano
 from mailha.products.kopano.profile import (CONFIGURATION_DIRECTORY, DATA_DIRECTORY,
                                             DEFAULT_SERVICES, PROGRAM_DIRECTORY, SERVICES)
 from mailha.products.kopano.validation import findings
 from mailha.services import guards, updating
-from mailha.services.actions import actions
+from mailha.services.actions import actions, with_fencing
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
 PARAMETERS = (
@@ -105,5 +106,6 @@ Disable the units to avoid a warning.
     parameters=PARAMETERS,
     actions=actions(Kopano, to_start=600, to_stop=600),
     check=contradictions,
-    findings=findings,
+    findings=with_fencing(findings),
+    before=join_cluster,
 )

@@ -15,6 +15,7 @@ import shlex
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.values import Name, Path
 from mailha.cluster import cib
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node.cgroups import default_path
 from mailha.node.files import pack, resource_path, unpack
@@ -22,7 +23,8 @@ from mailha.node.machine import Machine
 from mailha.products.mariadb import database, durability, release
 from mailha.products.mariadb.database import DatabaseAddress
 from mailha.products.mariadb.durability import Danger
-from mailha.services import data, disk_hang, guards, health, managers, records, silence, updating
+from mailha.services import (data, disk_hang, guards, health, managers, records, renames, silence,
+                             updating)
 from mailha.services.grace_period import FaultTimer
 from mailha.services.health import STARTING, STOPPING
 from mailha.services.launch import Launcher
@@ -53,6 +55,15 @@ SETTINGS_DIRECTORY = "/run/mailha/mariadb-settings"
 
 SETTINGS_INTERVAL = 600.0
 """Seconds between queries of the settings, which can change while the server is running."""
+
+
+def _prepare(call: Call, machine: Machine) -> None:
+    def group_under_real_name() -> Group:
+        units = machine.systemd.units([_unit(call)], timeout=call.time_left() / 8)
+        return _group(call, machine, units[_unit(call)].name)
+
+    join_cluster(call, machine)
+    renames.inherit(call, machine, group_under_real_name)
 
 
 def _start(call: Call, machine: Machine) -> None:
@@ -352,4 +363,5 @@ of these that exists: /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.soc
         Action("monitor", _monitor, timeout=100, interval=20),
         Action("reload-agent", reload_agent, timeout=20),
     ),
+    before=_prepare,
 )

@@ -8,6 +8,7 @@ from typing import Mapping, Sequence
 
 from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Path
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node import paths
 from mailha.node.commands import ChildFailed
@@ -15,7 +16,7 @@ from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import SystemdUnavailable, Unit
 from mailha.products.postfix import busy, integrity, listeners, queue
 from mailha.services import guards, updating
-from mailha.services.actions import actions
+from mailha.services.actions import actions, with_fencing
 from mailha.services.banners import BadBanner
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import MANUAL_NODE, disk_timeout, require_stonith
@@ -191,4 +192,6 @@ A directory on the mail disk. Postfix creates its queue in it at the first start
         MANUAL_NODE,
     ),
     actions=actions(Postfix, to_start=180, to_stop=120),
+    findings=with_fencing(),
+    before=join_cluster,
 )

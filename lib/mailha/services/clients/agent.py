@@ -10,6 +10,8 @@ from typing import Any, Callable, Iterator, Mapping
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.state_file import StateFile
 from mailha.agent.values import Address, Choice, Integer, ListOf, Path, Port
+from mailha.cluster import renames
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
@@ -89,6 +91,8 @@ def _hold_during_stop(call: Call, machine: Machine) -> None:
 
 def monitor(call: Call, machine: Machine) -> None:
     """Update the list. Raises errors.NotRunning."""
+    if call.is_probe:
+        renames.remove_orphans(call, machine, DIRECTORY)
     if not StateFile(machine, DIRECTORY, call.resource).is_set():
         raise errors.NotRunning("the resource is not started on this node")
     values = call.parameters
@@ -212,4 +216,5 @@ With the default, the agent also covers each other port that the site opens, exc
         Action("reload-agent", reload_agent, timeout=20),
     ),
     check=check,
+    before=join_cluster,
 )

@@ -241,6 +241,13 @@ def require_shared_disks(view: View, pair: Pair) -> None:
     # standby.
     if any("lvm" in resource.type.lower() for resource in all_resources(view.situation.cib)):
         return
+    for volume in pair.site.volumes:
+        if not volume.device:
+            raise errors.Failed(
+                f"the device of '{volume.resource}' depends on a rule, so it is unknown whether "
+                f"{pair.standby.name} has the mail disk",
+                remedy="give the disk the same name on both nodes",
+            )
     for device in (volume.device for volume in pair.site.volumes):
         uuid = _file_system_uuid(pair.active, device)
         if not uuid:

@@ -18,6 +18,7 @@ import os
 import re
 from typing import Any, Mapping
 
+from mailha.cluster import manual_calls
 from mailha.common import errors
 from mailha.flow import delivery
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable
@@ -424,6 +425,7 @@ def call_agent(node: Node, resource: Primitive, action: str) -> None:
         "OCF_RESOURCE_TYPE": kind,
         "OCF_EXIT_REASON_PREFIX": "ocf-exit-reason:",
         "OCF_RESKEY_CRM_meta_timeout": f"{seconds}000",
+        f"OCF_RESKEY_CRM_meta_{manual_calls.REHEARSAL}": "true",
         **{f"OCF_RESKEY_{name}": value for name, value in resource.parameters.items()},
     }
     environment = [f"{name}={value}" for name, value in variables.items()]
