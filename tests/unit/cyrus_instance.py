@@ -109,6 +109,7 @@ class Node:
         for name in ("master", "ctl_cyrusdb", "idled", *PROGRAMS.values()):
             machine.files.put(f"{BIN}/{name}", b"\x7fELF")
         machine.files.put("/etc/services", b"imap2 143/tcp imap\npop3 110/tcp\nsieve 4190/tcp\n")
+        machine.children.answer(["find"])
         self.install(VERSION)
         self.answer_cib("crm_two_devices.xml")
         for instance in (self.one, self.two):

@@ -40,7 +40,8 @@ The mailserver and mta parts are the exception: they fail if a listening unit do
 down for two minutes. Pacemaker then restarts the resource or fails over.
 
 stop stops the units, and all other units in their packages. Processes that are still running after
-90 seconds are killed.
+90 seconds are killed. Exim's SMTP sessions and queue runners end at once, but its deliveries may
+finish.
 
 The agent does not connect to a service, so it does not notice one that hangs.
 

@@ -103,6 +103,9 @@ class Service(NamedTuple):
     """An environment variable that its unit needs, in the form "NAME=VALUE"."""
     clean_signal: str = ""
     """A signal that only the agent sends, and that systemd must take for a clean exit."""
+    delivery_socket: str = ""
+    """A part of the name of the unix socket through which its tools deliver mail. A stop removes
+    that socket first, and the next start creates it again."""
 
     # The releases and installations that include it
 

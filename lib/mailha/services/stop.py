@@ -11,6 +11,7 @@
   verification. Only a dead disk shortens that time (disk_hang.py).
 * Success means that no process is left: none in the units' cgroups, and none running one of the
   programs with the group's configuration. Unit states and files in /run are not taken as proof.
+* Tools that an MTA or cron keeps starting do not hold up the stop; see tools.py.
 * The stop reads no configuration and has no preconditions. A failed stop fences the node, so it
   fails only if a process is still running.
 """
@@ -22,14 +23,16 @@ from typing import Callable, Sequence
 from mailha.agent.declaration import Call
 from mailha.agent.output import Output
 from mailha.common import errors
+from mailha.node import deliveries
 from mailha.node.files import FileLock, pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
 from mailha.services import disk_hang, health, records, silence
 from mailha.services.health import DOWN, STARTING, STOPPING, Health
 from mailha.services.mailserver import MailServer
-from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
+from mailha.services.managers import CONT, TERM, Manager, manager_of
 from mailha.services.service import DIRECT, Group, Service
+from mailha.services.tools import Tools, pids
 
 # Holds a file for each resource, listing the processes that have received SIGTERM.
 SIGNALLED_DIRECTORY = "/run/mailha/told"
@@ -140,7 +143,7 @@ def _group_to_stop(server: MailServer, record: Group | None) -> Group:
         services[service.name] = recorded._replace(
             search=service.search, stop_timeout=service.stop_timeout, masters=service.masters,
             after=service.after, blocks_others=service.blocks_others,
-            clean_signal=service.clean_signal)
+            clean_signal=service.clean_signal, delivery_socket=service.delivery_socket)
     # If systemd is not running now, the recorded manager cannot be used.
     manager = configured.manager if not server.machine.systemd.running() else record.manager
     return record._replace(manager=manager, services=list(services.values()))
@@ -167,6 +170,7 @@ class Stop:
         self._must_not_interrupt = must_not_interrupt
         self._while_stopping = while_stopping
         self._signalled = _Signalled(machine, group.resource)
+        self._tools = Tools(machine, group.manager, log)
         self._requested_at: dict[str, float] = {}
         self._stopping_since: dict[str, float] = {}
         self._only_master_since: dict[str, float] = {}
@@ -215,6 +219,7 @@ class Stop:
         wave_end: when to kill all remaining services.
         give_up_at: when to stop waiting for killed processes.
         """
+        self._prepare_tools(wave, wave_end)
         begin = self._machine.clock.monotonic()
         has_waited = False
         while True:
@@ -232,12 +237,25 @@ class Stop:
                     self._stopping_since.setdefault(state.service.name, now)
                     self._request_stop(state)
                     self._while_stopping(state)
+                    self._tools.kill_late_deliveries(state)
             count = sum(len(state.processes) for state in running)
             pause = max(health.poll_interval(now - begin), min(1.0, count * PAUSE_PER_PROCESS))
             # Do not sleep past the end of the wave, and sleep only briefly after SIGKILL.
             self._machine.clock.sleep(min(pause,
                                           max(0.05, wave_end - now) if now < wave_end else 0.25))
             has_waited = True
+
+    def _prepare_tools(self, wave: list[Service], wave_end: float) -> None:
+        """Ask the tools to exit, which may hold a lock of a service. Let the deliveries finish."""
+        services = [service for service in wave if service.tools]
+        for state in self._read_health(services) if services else ():
+            running = self._tools.find(state)
+            for process in running:
+                if not deliveries.is_delivery(self._machine, process):
+                    self._terminate(process)
+            self._resume(state._replace(processes=running))
+            now = self._machine.clock.monotonic()
+            self._tools.drain(state, now + (wave_end - now) / 4)
 
     def _kill_hung(self) -> None:
         """Kill services that hang on a dead disk. Raises errors.Failed if that has not helped."""
@@ -285,11 +303,14 @@ class Stop:
                 self._log.info(f"stopping {service.name}")
                 self._stop_unit(service)
             elif self._is_queued(state) and now >= self._requested_at[service.name] + QUEUE_TIMEOUT:
-                for process in state.processes:
-                    self._terminate(process)
-        for process in self._processes_to_signal(state):
-            self._terminate(process)
+                self._terminate_except_deliveries(state, state.processes)
+        self._terminate_except_deliveries(state, self._processes_to_signal(state))
         self._resume(state)
+
+    def _terminate_except_deliveries(self, state: Health, processes: Sequence[Process]) -> None:
+        for process in processes:
+            if not self._tools.is_delivery(state, process):
+                self._terminate(process)
 
     def _resume(self, state: Health) -> None:
         """Send SIGCONT to the processes that a signal has stopped."""
@@ -362,7 +383,10 @@ class Stop:
             except errors.MailhaError:
                 pass
         for process in state.processes:
-            self._signal(process, KILL)
+            try:
+                deliveries.kill(self._machine, process)
+            except errors.MailhaError as error:
+                self._log.warning(error.reason)
 
     def _verify_stopped(self) -> None:
         """Raise errors.Failed if any process of the group is still running."""
@@ -383,13 +407,13 @@ class Stop:
         """Return the states of the services, including their processes outside their units."""
         states = self._read_health(services)
         # With several services, a program of one may be running in the unit of another.
-        known = {process.pid for process in states[0].processes} if len(states) == 1 else set()
+        known = pids(states[0].processes) if len(states) == 1 else set()
         outside = health.find_processes(self._machine, services, tools=True, skipped=known)
         for number, state in enumerate(states):
-            unit_pids = {process.pid for process in state.processes}
-            states[number] = state._replace(processes=[*state.processes, *(
-                process for process in outside[state.service.name]
-                if process.pid not in unit_pids)])
+            unit_pids = pids(state.processes)
+            strays = [process for process in outside[state.service.name]
+                      if process.pid not in unit_pids]
+            states[number] = state._replace(processes=self._tools.processes_to_end(state, strays))
         return states
 
     def _read_health(self, services: list[Service]) -> list[Health]:

@@ -18,6 +18,7 @@ from typing import Iterator, Mapping, Sequence
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Choice
 from mailha.common import errors
+from mailha.node import deliveries
 from mailha.node.cgroups import default_path
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
@@ -157,6 +158,7 @@ def _stop_units(call: Call, machine: Machine, patterns: Sequence[str],
     begin = machine.clock.monotonic()
     kill_at = begin + min(kill_after, call.time_left() * 0.75)
     is_requested = False
+    exim_units = [name for name in deliveries.EXIM_UNITS if name in patterns]
     while running := _running(call, machine, patterns):
         if call.time_left() < 1:
             raise errors.Failed(f"{errors.join_names(running)} did not stop, even after SIGKILL",
@@ -173,7 +175,24 @@ def _stop_units(call: Call, machine: Machine, patterns: Sequence[str],
             _systemctl(call, machine, "stop", running,
                        *(["--job-mode=ignore-dependencies"] if is_blocked else []))
             is_requested = True
+        else:
+            exim_units = [name for name in exim_units if not _end_sessions(call, machine, name)]
         machine.clock.sleep(health.poll_interval(machine.clock.monotonic() - begin))
+
+
+def _end_sessions(call: Call, machine: Machine, unit: str) -> bool:
+    """End the sessions that Exim's init script leaves behind. Return False if it is too early.
+
+    A sender that keeps its connection would hold up the stop for as long as it has mail.
+    """
+    try:
+        state = machine.systemd.units([unit], timeout=call.time_left() / 4)[unit]
+        if state.active not in ("inactive", "failed"):
+            return False
+        deliveries.end_exim_sessions(machine, machine.cgroups.processes(default_path(unit)))
+    except errors.MailhaError as error:
+        call.log.warning(f"cannot end the sessions of {unit}: {error}")
+    return True
 
 
 def _is_cluster_stopping(call: Call, machine: Machine) -> bool:
@@ -362,7 +381,8 @@ The mailserver and mta parts are the exception: they fail if a listening unit do
 down for two minutes. Pacemaker then restarts the resource or fails over.
 
 stop stops the units, and all other units in their packages. Processes that are still running after
-90 seconds are killed.
+90 seconds are killed. Exim's SMTP sessions and queue runners end at once, but its deliveries may
+finish.
 
 The agent does not connect to a service, so it does not notice one that hangs.
 

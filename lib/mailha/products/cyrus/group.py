@@ -110,7 +110,7 @@ class CyrusInstance:
                                place.port) for place in places if place.stream and not place.path],
             pipes=[place.path for place in places if place.stream and place.path],
             pid_file=self.pid_file, touches_data=True, stop_timeout=profile.STOP_TIMEOUT,
-            masters=profile.MASTERS)
+            masters=profile.MASTERS, delivery_socket="lmtp")
 
     def _in_root(self, name: str) -> str:
         return f"{self.root}/{name}" if self.root else ""
