@@ -57,3 +57,11 @@ GUARDED_DOVECOT = Recipe("banning", (*DOVECOT.packages, "fail2ban", "opendkim"),
 
 DATABASES = Recipe("databases", ("slapd", "ldap-utils", "redis-server", "postgresql"))
 """The databases other than MariaDB, for machines that do not boot."""
+
+_PIPE_COMMANDS = ("dovecot-core", "cyrus-imapd", "procmail")
+
+PIPES = {
+    "exim": Recipe("exim-pipes", ("exim4-daemon-light", *_PIPE_COMMANDS)),
+    "postfix": Recipe("postfix-pipes", ("postfix", *_PIPE_COMMANDS), before=_UNCONFIGURED),
+}
+"""Each MTA with the programs that it can deliver to, for machines that do not boot."""

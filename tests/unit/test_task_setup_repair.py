@@ -102,10 +102,15 @@ def remove_order_of_hold(pair):
         machine.write("/usr/lib/ocf/resource.d/mailha/clients", "", 0o755)
 
 
+def deliver_with_command(pair):
+    pair.alice.write(MAIN_CF, f"{ADJUSTED}\nmailbox_command = /usr/bin/procmail\n")
+
+
 CHANGES = [
     ("clients", remove_order_of_hold),
     ("clients", remove_client_resources),
     ("site-readable", close_parent),
+    ("stop-order", deliver_with_command),
     ("site-setting", lambda pair: pair.alice.write(MAIN_CF, "biff = no\n")),
     ("site-unguarded", lambda pair: pair.alice.files.remove(guards.path_of("redis.service"))),
     ("runs-outside", start_without_guard),

@@ -7,8 +7,8 @@ import fnmatch
 import shlex
 from typing import Iterable, Iterator, Mapping
 
-from mailha.check import (block_lists, certificates, companions, flow, local_mail, logins,
-                          next_start, postfix, releases, settings, site, space, standby,
+from mailha.check import (block_lists, certificates, companions, deliveries, flow, local_mail,
+                          logins, next_start, postfix, releases, settings, site, space, standby,
                           watch_settings)
 from mailha.check.cluster import Situation
 from mailha.check.needs import facts as needs
@@ -38,7 +38,9 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
     """
     yield from releases.find_old_software(situation, _how_to_update(situation))
     yield from differences(situation.facts, _how_to_update(situation))
-    yield from site.find_problems({node: facts.site for node, facts in situation.facts.items()})
+    site_facts = {node: facts.site for node, facts in situation.facts.items()}
+    yield from site.find_problems(site_facts)
+    yield from deliveries.find_problems(situation.cib, site_facts)
     if situation.is_pair:
         yield from standby.find_problems(situation, active_nodes(situation))
         yield from needs.find_problems(

@@ -94,8 +94,13 @@ _BY_LOSS = {
 }
 
 
-def find_problems(node: str, unmet: Mapping[str, list[str]]) -> Iterator[Finding]:
-    """Yield a finding for each requirement and each setting in SiteFacts.unmet."""
+def find_problems(
+    node: str, unmet: Mapping[str, list[str]], remedy: str = BY_SETUP
+) -> Iterator[Finding]:
+    """Yield a finding for each requirement and each setting in SiteFacts.unmet.
+
+    remedy: that of a setting.
+    """
     for row in TABLE:
         if names := unmet.get(row.kind.name):
             text = row.found.format(names=join_names(names), node=node)
@@ -105,4 +110,4 @@ def find_problems(node: str, unmet: Mapping[str, list[str]]) -> Iterator[Finding
             kind, level = _BY_LOSS[setting.loss]
             why = f"{setting.why} If a template writes this file, add the setting to it, too."
             for text in unmet.get(setting.key, ()):
-                yield Finding(kind, level, text, why, BY_SETUP)
+                yield Finding(kind, level, text, why, remedy)

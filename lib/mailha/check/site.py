@@ -22,9 +22,11 @@ from mailha.common.errors import join_names, recorded_in
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
+from mailha.pair.node import local
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products import programs
-from mailha.products.catalog import in_cluster
+from mailha.products.catalog import in_cluster, mail_servers
+from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.services import contents, records
 from mailha.services.contents import MOUNTS_AGENT, SERVICES, Contents
 from mailha.site import messages, originals, settings, survey, unit_guards, units
@@ -33,6 +35,8 @@ from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.sync import node_identity, pause
 
 MAX_LATE_FILES = 3
+
+_BY_HAND = "add it on both nodes; see 'Delivery through a pipe' in the manual's page site.md"
 
 
 @dataclass
@@ -54,6 +58,7 @@ class SiteFacts:
     sockets: the TCP listeners of each unit: on the active node the site's, elsewhere all others.
     outside: the site's units that are running although the cluster has not started them.
     both: whether each unit in Contents.both is running.
+    runs_commands: on the active node, Postfix may deliver mail with a command.
     """
 
     digest: str = ""
@@ -73,6 +78,7 @@ class SiteFacts:
     outside: list[str] = field(default_factory=list)
     both: dict[str, bool] = field(default_factory=dict)
     of_system: list[str] = field(default_factory=list)
+    runs_commands: bool = False
 
 
 def has_site(cib: Cib) -> bool:
@@ -110,7 +116,22 @@ def collect(machine: Machine, cib: Cib, node: str, unknown: list[str]) -> SiteFa
         with recorded_in(unknown):
             facts.unmet.update(settings.find_missing(machine, site, row))
     with recorded_in(unknown):
+        facts.runs_commands = settings.postfix_runs_commands(local(machine))
+    with recorded_in(unknown):
         _add_inventory(machine, cib, node, site, facts)
+    return facts
+
+
+def collect_by_hand(machine: Machine, cib: Cib) -> SiteFacts:
+    """Return how the MTA delivers in a cluster that was made by hand. Raises errors.Failed."""
+    facts = SiteFacts()
+    active = [server for server in mail_servers(cib)
+              if records.is_active(machine, server.identifier)]
+    if active:
+        facts.runs_commands = settings.postfix_runs_commands(local(machine))
+    if any(map(CYRUS.runs, active)):
+        for row in (programs.POSTFIX_TO_CYRUS, programs.EXIM_TO_CYRUS):
+            facts.unmet.update(settings.inspect(machine, row))
     return facts
 
 
@@ -186,7 +207,8 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
                       f"{' and '.join(facts)}", "After a failover services or data are missing.",
                       BY_SETUP)
     for node, report in facts.items():
-        yield from requirements.find_problems(node, report.unmet)
+        yield from requirements.find_problems(node, report.unmet,
+                                              BY_SETUP if report.digest else _BY_HAND)
         if report.units:
             yield Finding(catalog.SITE_SERVICE, WARNING, f"{join_names(report.units)} on {node} "
                           f"{'does' if len(report.units) == 1 else 'do'} not move with the mail",

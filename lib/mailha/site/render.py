@@ -94,8 +94,8 @@ def optional_addresses(site: Site) -> list[Primitive]:
 # Whole configurations
 
 
-def new_pair(site: Site, *, old: bool) -> Patch:
-    """Return the configuration of a cluster that has no resources yet."""
+def new_pair(site: Site, *, old: bool, runs_commands: bool = False) -> Patch:
+    """Return the configuration of a cluster that has no resources yet. See also order_mta()."""
     patch, group = Patch(old=old), site.contents.group
     render_fencing.add_to_new_pair(patch, site)
     members = patch.add("resources", "group", group)
@@ -115,7 +115,7 @@ def new_pair(site: Site, *, old: bool) -> Patch:
     if site.database and not site.needs_database:
         add_database(patch, site)
     if site.mta:
-        add_mta(patch, site)
+        add_mta(patch, site, runs_commands)
     for address in optional_addresses(site):
         patch.companion(address)
         tie_before_services(patch, site, address.name)
@@ -177,7 +177,7 @@ def add_alert(patch: Patch, site: Site, recipient: str) -> None:
     patch.add(alert, "recipient", f"{ALERT}-recipient-1", value=recipient)
 
 
-def add_mta(patch: Patch, site: Site) -> None:
+def add_mta(patch: Patch, site: Site, runs_commands: bool) -> None:
     """Add the MTA. It keeps accepting mail while only the mail server is restarted."""
     assert site.mta is not None
     patch.primitive(site.mta)
@@ -185,16 +185,19 @@ def add_mta(patch: Patch, site: Site) -> None:
         # A hand-made pair may have an address for its database, which the MTA does not need.
         if address is site.address or address.is_required and address.ip in site.contents.floating:
             patch.follow(site.mta.name, address.name)
-    order_mta(patch, site)
+    order_mta(patch, site, runs_commands)
 
 
-def order_mta(patch: Patch, site: Site) -> None:
-    """Start the MTA after the mail server. A known server stops at the same time as the MTA.
+def order_mta(patch: Patch, site: Site, runs_commands: bool) -> None:
+    """Start the MTA after the mail server, and stop it before, unless it is sure to defer mail.
 
-    Such a server only defers mail while it stops. A missing filter could make the MTA reject mail.
+    A Postfix that talks to a known server defers, so the two stop at the same time. Any command
+    could bounce mail instead, and a missing filter could make the MTA reject mail.
+
+    runs_commands: see mailha.site.settings.postfix_runs_commands().
     """
     assert site.mta is not None
-    if site.contents.server:
+    if site.contents.server and site.mta.agent != SERVICES_AGENT and not runs_commands:
         patch.order(site.server[-1].name, site.mta.name, "Optional", symmetrical="false")
         patch.order_stops(site.mta.name, site.contents.resource(SERVICES))
     else:

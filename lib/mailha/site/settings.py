@@ -24,8 +24,15 @@ def find_missing(machine: Machine, site: Contents, row: Program) -> dict[str, li
         return {}
     corosync = os.fsdecode(machine.files.read(COROSYNC))
     nodes = " ".join(re.findall(r"(?m)^\s*ring\d_addr:\s*([\d.]+)\s*$", corosync))
+    return inspect(machine, row, site.address, nodes, site.address6)
+
+
+def inspect(
+    machine: Machine, row: Program, address: str = "", nodes: str = "", address6: str = ""
+) -> dict[str, list[str]]:
+    """Like find_missing(), with the values of programs.CONFIGURE_VARIABLES."""
     script = programs.CONFIGURE_VARIABLES + row.inspect
-    output = local(machine).script(script, site.address, nodes, site.address6, timeout=TIMEOUT)
+    output = local(machine).script(script, address, nodes, address6, timeout=TIMEOUT)
     names: dict[tuple[str, str], list[str]] = {}
     for key, file, name in re.findall(r"(?m)^(\S+) (/[^:\s]+):(\S+)$", output):
         names.setdefault((key, file), []).append(name)
@@ -33,6 +40,11 @@ def find_missing(machine: Machine, site: Contents, row: Program) -> dict[str, li
     for (key, file), words in names.items():
         missing.setdefault(key, []).append(errors.printable(f"{file} lacks {', '.join(words)}"))
     return missing
+
+
+def postfix_runs_commands(node: Node) -> bool:
+    """Return True if the node's Postfix may deliver mail with a command. Raises errors.Failed."""
+    return bool(node.script(programs.POSTFIX_COMMANDS, timeout=TIMEOUT))
 
 
 def origin(node: Node) -> str:

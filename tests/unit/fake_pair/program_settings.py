@@ -50,6 +50,11 @@ for _row in programs.TABLE:
     script(programs.CONFIGURE_VARIABLES + _row.configure)(functools.partial(configure, _row))
 
 
+@script(programs.POSTFIX_COMMANDS)
+def command_agents(machine, command):
+    return "local\n" if "mailbox_command" in (machine.read("/etc/postfix/main.cf") or "") else ""
+
+
 @remote("edited_files.save")
 def save(machine, patterns):
     machine.write(LIST, json.dumps(_read_all(machine, patterns)))

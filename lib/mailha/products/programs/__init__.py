@@ -23,6 +23,7 @@ from mailha.products.programs.others import (
     POSTGRESQL,
     REDIS,
 )
+from mailha.products.programs.pipes import EXIM_TO_CYRUS, POSTFIX_COMMANDS, POSTFIX_TO_CYRUS
 from mailha.products.programs.postfix import (
     CHANGE_RELAY_ORIGIN,
     DOVECOT,
@@ -48,8 +49,11 @@ __all__ = [
     "CHANGE_RELAY_ORIGIN",
     "CONFIGURE_VARIABLES",
     "EXIM",
+    "EXIM_TO_CYRUS",
     "Loss",
     "POSTFIX",
+    "POSTFIX_COMMANDS",
+    "POSTFIX_TO_CYRUS",
     "Program",
     "STANDBY_EXIM",
     "STANDBY_POSTFIX",
@@ -66,7 +70,9 @@ TABLE = (
     DOVECOT,
     KOPANO,
     CYRUS,
+    POSTFIX_TO_CYRUS,
     EXIM,
+    EXIM_TO_CYRUS,
     REDIS,
     POSTGRESQL,
     FAIL2BAN,

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from mailha.node.deliveries import EXIM_UNITS
 from mailha.node.mounts import BARRIER
 from mailha.products.programs.row import FIRST_NAME, WRONG_SOURCE, Loss, Program, Setting
 
@@ -34,7 +35,7 @@ add() {
 """
 )
 
-_RELOAD_EXIM = """\
+RELOAD_EXIM = """\
 for unit in exim4 exim; do ! systemctl is-active --quiet $unit || systemctl reload $unit; done
 """
 
@@ -45,7 +46,7 @@ def _exim_option(name: str, value: str, loss: Loss, why: str) -> Setting:
 
 
 EXIM = Program(
-    units=("exim4.service", "exim.service"),
+    units=EXIM_UNITS,
     files=(
         "/etc/exim4/exim4.conf",
         "/etc/exim4/exim4.conf.localmacros",
@@ -58,7 +59,7 @@ sources=$address$address6
 [ -z "$address6" ] || sources="<; ${address:+$address ; }$address6"
 add REMOTE_SMTP_INTERFACE "$sources"
 """
-    + _RELOAD_EXIM
+    + RELOAD_EXIM
     + """\
 $exim -bP transports | grep -q '^interface = .' ||
     echo "warning: add 'interface = REMOTE_SMTP_INTERFACE' to Exim's smtp transports now"
@@ -86,7 +87,7 @@ $exim -bP transports | grep -q '^interface = .' ||
             WRONG_SOURCE,
         ),
     ],
-    reload=_RELOAD_EXIM,
+    reload=RELOAD_EXIM,
     relay=("mailha-exim.service", STANDBY_EXIM),
     standby=_EXIM
     + f"""\

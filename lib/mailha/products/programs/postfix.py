@@ -7,7 +7,7 @@ from mailha.products.programs.row import FIRST_NAME, WRONG_SOURCE, Loss, Program
 
 POSTFIX_FILES = ("/etc/postfix/main.cf", "/etc/postfix/master.cf")
 
-_RELOAD_POSTFIX = "! postfix status 2>/dev/null || postfix reload"
+RELOAD_POSTFIX = "! postfix status 2>/dev/null || postfix reload"
 
 POSTFIX_NAME = Program(
     units=("postfix*.service",),
@@ -30,7 +30,7 @@ postconf -c "${file%/*}" -e "$name = $value"
 """,
         )
     ],
-    reload=_RELOAD_POSTFIX,
+    reload=RELOAD_POSTFIX,
     queues=[
         f"/var/spool/postfix*/{part}"
         for part in ("maildrop", "incoming", "active", "deferred", "hold")
@@ -185,7 +185,7 @@ set --
 """,
     settings=_POSTFIX_SETTINGS,
     end='[ $# = 0 ] || postconf -e "$@"\n',
-    reload=_RELOAD_POSTFIX,
+    reload=RELOAD_POSTFIX,
     relay=("mailha-postfix.service", STANDBY_POSTFIX_FILE),
     standby=f"""\
 mkdir -p {STANDBY_POSTFIX}; cd {STANDBY_POSTFIX}
@@ -255,12 +255,12 @@ DOVECOT = Program(
             apply="postconf -e $name",
         ),
     ],
-    reload=_RELOAD_POSTFIX,
+    reload=RELOAD_POSTFIX,
 )
 
 KOPANO = Program(
     agent="kopano_services",
     files=(*POSTFIX_FILES, "/etc/postfix/kopano-replies"),
     settings=[_defer_unknown_recipients("kopano", "503")],
-    reload=_RELOAD_POSTFIX,
+    reload=RELOAD_POSTFIX,
 )

@@ -17,6 +17,7 @@ from mailha.steps.step import Step
 from mailha.tasks.setup.steps.clients import AddClientResources
 from mailha.tasks.setup.steps.private_data import CloseParents
 from mailha.tasks.setup.steps.program_settings import RestoreSettings
+from mailha.tasks.setup.steps.stop_order import StopMtaFirst
 
 EXTENDS = (
     catalog.SITE_DIFFERS,
@@ -79,6 +80,7 @@ REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
     catalog.LOCAL_RELAY: _relay,
     catalog.SITE_READABLE: lambda pair, node: [CloseParents(pair)],
     catalog.CLIENTS: lambda pair, node: [AddClientResources(pair)],
+    catalog.STOP_ORDER: lambda pair, node: [StopMtaFirst(pair.active)],
 }
 """The steps for each other finding, in their order. They get the node that the finding names."""
 

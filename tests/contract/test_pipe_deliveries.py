@@ -1,0 +1,215 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The stop of a real Dovecot or Cyrus while a real Postfix or Exim delivers through a pipe."""
+
+import re
+import time
+
+import pytest
+from exchanging import AWAIT, SUITE
+from two_machines import ADDRESS, AGENTS
+
+from mailha.products import programs
+from mailserver import recipe
+from twonode import layer
+
+pytestmark = pytest.mark.weekly
+
+LOG = "/var/log/mta"
+
+MAIL_LOCATION = (
+    "mail_location = maildir:/mail/%n\nuserdb {\ndriver = passwd\n}\npassdb {\ndriver = pam\n}"
+    if SUITE in ("bullseye", "bookworm")
+    else "dovecot_config_version = 2.4.0\ndovecot_storage_version = 2.4.0\nmail_driver = maildir\n"
+    "mail_path = /mail/%{user}\nuserdb passwd {\n}\npassdb pam {\n}"
+)
+
+PREPARE = {
+    "dovecot": f"""
+cat >/etc/dovecot/dovecot.conf <<'END'
+{MAIL_LOCATION}
+ssl = no
+log_path = /var/log/dovecot
+END
+install -d -o anna /mail; install -m 666 /dev/null /var/log/dovecot
+""",
+    "cyrus": r"""
+printf 'SERVICES {\nlmtp cmd="lmtpd" listen="/run/cyrus/socket/lmtp"\n}\n' >/etc/cyrus.conf
+echo 'autocreate_post: yes' >>/etc/imapd.conf
+install -d -o cyrus -g mail /run/cyrus /run/cyrus/socket; ln -s /var/spool/cyrus/mail /mail
+usermod -g mail anna
+""",
+}
+START = {
+    "dovecot": "dovecot",
+    "cyrus": "/usr/sbin/cyrmaster -d",
+    "postfix": "postfix start",
+    "exim": "exim4 -bd",
+}
+COMMAND = {"dovecot": "/usr/lib/dovecot/dovecot-lda -d anna", "cyrus": "/usr/sbin/cyrdeliver anna"}
+
+# The scripts get the command in $1.
+CONFIGURE = {
+    "postfix": f"""
+cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf; : >/etc/postfix/main.cf
+postconf -F '*/*/chroot=n'
+postconf -e compatibility_level=3.6 myhostname=alice.example maillog_file={LOG} alias_maps= \\
+    inet_protocols=ipv4 in_flow_delay=0 default_transport=error mydestination=example.org \\
+    local_transport=store store_destination_recipient_limit=1
+postconf -M "store/unix=store unix - n n - - pipe user=anna argv=$1"
+""",
+    "exim": f"""
+cat >/etc/exim4/exim4.conf <<END
+keep_environment =
+primary_hostname = alice.example
+disable_ipv6 = true
+log_file_path = {LOG}-%s
+acl_smtp_rcpt = accept
+smtp_accept_queue_per_connection = 0
+smtp_accept_max_per_connection = 0
+begin routers
+store:
+  driver = accept
+  transport = store
+begin transports
+store:
+  driver = pipe
+  command = $1
+  user = anna
+  message_prefix =
+begin retry
+* * F,1d,1s
+END
+install -o Debian-exim /dev/null {LOG}-main; ln -s {LOG}-main {LOG}
+""",
+}
+ROW = {"postfix": programs.POSTFIX_TO_CYRUS, "exim": programs.EXIM_TO_CYRUS}
+FLUSH = {"postfix": "postqueue -f", "exim": "exim4 -qf"}
+QUEUE = {"postfix": "postqueue -j", "exim": "exim4 -bp"}
+BOUNCE = re.compile(r".*(?:status=bounced| \*\* |[Ff]rozen).*")
+
+SEND = """
+import itertools, os, smtplib, sys, time
+with smtplib.SMTP("127.0.0.1", local_hostname="sender.example") as server:
+    for number in range(int(sys.argv[1])):
+        if os.path.exists("/root/enough"):
+            break
+        server.sendmail("bert@example.org", "anna@example.org", f"Subject: n{number}\\r\\n\\r\\nx")
+        print(f"n{number}", flush=True)
+        time.sleep(0.1)
+"""
+
+WRAPPER = "#!/bin/sh\n{command}\nexit $?\n"
+PROCMAILRC = ":0 w\n| {command}\nEXITCODE=$?\nHOST\n"
+# The delivery waits for the end of its input while /tmp/hold exists.
+HOLDING_WRAPPER = """#!/bin/sh
+{{ cat; while [ -e /tmp/hold ]; do sleep 0.1; done; }} | {command}
+exit $?
+"""
+
+
+@pytest.fixture(params=["postfix", "exim"])
+def mta(request):
+    return request.param
+
+
+@pytest.fixture
+def machine_layers(mta):
+    return [layer.ensure(SUITE, recipe.PIPES[mta], print)]
+
+
+def run_row(host, script):
+    return host.node.run_editor(programs.CONFIGURE_VARIABLES + script, ADDRESS, "")
+
+
+class PipeSite:
+    """An MTA and a mail server on one machine, with the settings that setup gives them."""
+
+    def __init__(self, host, mta, server, wrapper=""):
+        self.host, self.mta, self.server = host, mta, server
+        command = COMMAND[server]
+        if wrapper == PROCMAILRC:
+            host.write("/etc/procmailrcs/store", wrapper.format(command=command))
+            command = "/usr/bin/procmail -m /etc/procmailrcs/store"
+        elif wrapper:
+            host.write("/usr/local/bin/store", wrapper.format(command=command), 0o755)
+            command = "/usr/local/bin/store"
+        host.write("/root/send", SEND)
+        self.sh(f"useradd -m anna\n{PREPARE[server]}")
+        self.sh(CONFIGURE[mta], command)
+        if server == "cyrus":
+            assert run_row(host, ROW[mta].inspect)
+            assert run_row(host, ROW[mta].configure) == run_row(host, ROW[mta].inspect) == ""
+        self.sh(START[mta] + " </dev/null >/dev/null 2>&1")
+        self.sh("await 'ss -Hltn sport = 25 | grep .'")
+        self.start()
+
+    def sh(self, script, *arguments):
+        return self.host.sh(AWAIT + script, *arguments, timeout=400)
+
+    def start(self):
+        self.sh(f"{START[self.server]} </dev/null >/dev/null 2>&1")
+        self.sh("await 'ss -Hlx | grep -E \"auth-userdb|socket/lmtp\"'")
+
+    def stop(self):
+        """Run the stop action, which must succeed. Return its seconds."""
+        begin = time.monotonic()
+        self.sh(
+            f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=server {AGENTS}/{self.server} stop\n"
+            "! pgrep -r RSD -x 'dovecot|cyrmaster|lmtpd'"
+        )
+        return time.monotonic() - begin
+
+    def await_log(self, pattern):
+        """Wait for one more line with this pattern in the MTA's log."""
+        count = f"$(grep -cE '{pattern}' {LOG})"
+        self.sh(
+            f'n={count} || :; timeout 120 sh -c "until [ \\{count} -gt $n ]; do sleep 0.1; done"'
+        )
+
+    def assert_all_arrive(self):
+        assert not BOUNCE.findall(self.sh(f"cat {LOG}"))
+        self.sh(f"await '{FLUSH[self.mta]}; sleep 1; ! {QUEUE[self.mta]} | grep .'")
+        stored = self.sh("grep -rahoE '^Subject: n[0-9]+' /mail/ | cut -d ' ' -f 2").split()
+        sent = self.host.read("/root/sent").split()
+        assert sent and set(sent) <= set(stored)
+        assert not BOUNCE.findall(self.sh(f"cat {LOG}"))
+
+
+@pytest.mark.parametrize("wrapper", ["", WRAPPER, PROCMAILRC], ids=["direct", "script", "procmail"])
+@pytest.mark.parametrize("server", ["dovecot", "cyrus"])
+def test_stop_does_not_wait_for_the_end_of_the_mail_and_bounces_nothing(
+    machines, mta, server, wrapper
+):
+    site = PipeSite(machines.alice, mta, server, wrapper)
+    site.sh("setsid python3 /root/send 100000 </dev/null >/root/sent 2>&1 &")
+    seconds = []
+    for _ in range(3):
+        site.await_log("status=sent| => ")
+        seconds.append(site.stop())
+        site.await_log("status=(deferred|bounced)| (==|[*][*]) ")
+        site.start()
+    site.sh("touch /root/enough; await '! pgrep -f /root/[s]end'")
+    print("seconds of the stops:", *(f"{value:.1f}" for value in seconds))
+    site.assert_all_arrive()
+    assert max(seconds) < 30
+
+
+def test_cyrus_does_not_exit_under_a_delivery(machines, mta):
+    """deliver has connected, and gets its message only after the stop has begun."""
+    wrapper = HOLDING_WRAPPER.replace("[ -e /tmp/hold ]", "[ -e /run/cyrus/socket/lmtp ]")
+    site = PipeSite(machines.alice, mta, "cyrus", wrapper)
+    site.sh("python3 /root/send 1 >/root/sent; await 'pgrep -x lmtpd'")
+    site.stop()
+    site.sh(f"await \"grep -E 'status=|=>|==|[*][*]' {LOG}\"; grep -E 'status=sent| => ' {LOG}")
+
+
+@pytest.mark.parametrize("server", ["dovecot", "cyrus"])
+def test_hung_delivery_is_ended_and_its_message_is_deferred(machines, mta, server):
+    site = PipeSite(machines.alice, mta, server, HOLDING_WRAPPER)
+    running = "pgrep -r RSD -x 'dovecot-lda|cyrdeliver'"
+    site.sh(f'touch /tmp/hold; python3 /root/send 1 >/root/sent; await "{running}"')
+    site.stop()
+    site.sh(f"! {running}")
+    site.sh("rm /tmp/hold; await '! pgrep -r RSD -x store'")
+    site.start()
+    site.assert_all_arrive()
