@@ -22,7 +22,7 @@ ACTIVE, STANDBY = "bob", "alice"
 @contextlib.contextmanager
 def example(product):
     """Yield the Administrator of a new cluster."""
-    cluster = Cluster(product, f"t{os.getpid()}-admin", SUITE)
+    cluster = Cluster(product, f"t{os.getpid()}-m", SUITE)
     with keep(cluster.lab):
         cluster.up()
         cluster.guard()
