@@ -34,7 +34,7 @@ class Administrator:
 
     def __init__(self, cluster):
         self.cluster = cluster
-        self._original = self.run("cibadmin --query --scope resources").stdout
+        self._original = self.run("cibadmin --query --scope configuration").stdout
 
     def run(self, script, node=ACTIVE, **options):
         return self.cluster.lab.execute(node, ["sh", "-ec", script], timeout=300, **options)
@@ -86,11 +86,10 @@ class Administrator:
         assert (status.failures, status.fenced, status.lost) == ([], {}, [])
 
     def restore(self):
-        """Load the example's resources again, and wait until they run on the active node."""
-        self.change("crm_attribute --name stop-all-resources --update true")
-        self.run("cibadmin --replace --scope resources --xml-pipe", input=self._original)
-        self.change("crm_attribute --name stonith-enabled --update true; crm_resource --cleanup")
-        self.change("crm_attribute --name stop-all-resources --delete")
+        """Load the example's configuration again, and wait until all resources run."""
+        self.change("crm_attribute --name maintenance-mode --delete")
+        self.change("crm_attribute --name stop-all-resources --update true; crm_resource --cleanup")
+        self.run("cibadmin --replace --scope configuration --xml-pipe", input=self._original)
         self.cluster.wait_until("all resources run", self.cluster.all_run)
         self.cluster.clean_up()
 

@@ -62,12 +62,9 @@ def test_stop_of_the_old_names_leaves_the_mail_running(admin):
 
 def test_sender_of_a_deleted_resource_ends(admin):
     admin.change("crm_attribute --name stop-orphan-resources --update false")
-    admin.change("crm --force configure delete --force cyrus_config")
+    admin.change("crm --force configure delete cyrus_config")
     wait_for("the end of the sender", lambda: not admin.pids("mailha sync send"))
     admin.change("crm_attribute --name stop-orphan-resources --delete")
-    admin.change("crm configure primitive cyrus_config ocf:mailha:config-sync profile=cyrus")
-    admin.change("crm configure colocation cyrus_config_with_cyrus inf: cyrus_config cyrus")
-    admin.change("crm configure order cyrus_config_after_cyrus Mandatory: cyrus cyrus_config")
 
 
 def test_each_mistyped_parameter_is_degraded(admin):

@@ -139,6 +139,8 @@ class Cyrus(MailServer):
         Removing the pid file is safe: the master only locks it, and never relies on its contents.
         """
         instance = CyrusInstance(self.call)
+        if all(service.unit != instance.unit for service in group.services):
+            return      # the instance keeps running under another resource's name
         for path in (instance.variables, instance.pid_file):
             self.machine.files.remove(path)
 

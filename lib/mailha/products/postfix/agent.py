@@ -110,6 +110,8 @@ class Postfix(MailServer):
 
     def clean_up(self, group: Group) -> None:
         """Unmount the queue, and let the node send its local mail again."""
+        if not group.services:
+            return      # Postfix keeps running under another resource's name
         [local_queue] = group.mount_points
         try:
             queue.unmount(self.machine, self.call.parameters["queue_dir"], local_queue,
