@@ -108,16 +108,17 @@ def rename_all_and_stop(admin, program, group):
     return names
 
 
-def mistype_each_parameter(admin):
+def mistype_each_parameter(admin, program):
     """Each wrong value that causes no restart makes its resource degraded, until it is undone."""
-    started = admin.status().started
+    before = admin.pids(program)[0]
     for resource in admin.resources():
         name = resource.identifier
         for parameter in loading.declaration(resource.type).parameters:
             if not parameter.reloadable:
                 continue
             command = f"crm_resource -r {name} -p {parameter.name} -v"
-            admin.change(f'{command} "{wrong_value(parameter)}"')
+            # crm_resource --wait does not end while a first monitor has reported "degraded".
+            admin.run(f'{command} "{wrong_value(parameter)}"')
             reason = f"the next start will be refused: parameter {parameter.name}: "
             wait_for(reason, lambda name=name, reason=reason: reason in admin.degraded(name))
             right = resource.value(parameter.name)
@@ -125,4 +126,4 @@ def mistype_each_parameter(admin):
                 f'{command} "{right}"' if right else f"crm_resource -r {name} -d {parameter.name}"
             )
             wait_for(f"a healthy {name}", lambda name=name: not admin.degraded(name))
-    assert admin.status().started == started, "nothing was restarted"
+    assert admin.pids(program)[0] == before, "the server was not restarted"

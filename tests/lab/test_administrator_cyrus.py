@@ -46,7 +46,8 @@ def start_container(admin, command):
 def test_cyrus_does_not_outlive_its_stop_after_a_rename(admin):
     sender = admin.pids("mailha sync send")
     administrator.rename_all_and_stop(admin, "cyrmaster", "cyrus")
-    assert sender and admin.pids("mailha sync send") == admin.pids("postfix/sbin/master") == []
+    assert sender and admin.pids("mailha sync send") == []
+    assert admin.run("systemctl is-active postfix@-", check=False).returncode != 0
     admin.start("cyrus")
     admin.run("mailha sync push")
     assert admin.warnings() == []
@@ -68,12 +69,12 @@ def test_sender_of_a_deleted_resource_ends(admin):
 
 
 def test_each_mistyped_parameter_is_degraded(admin):
-    administrator.mistype_each_parameter(admin)
+    administrator.mistype_each_parameter(admin, "cyrmaster")
 
 
 @pytest.mark.parametrize("slip", ["policy=Strict", "imapd_conf=/etc/imapd.cnf"])
 def test_mistyped_parameter_is_not_green_and_its_remedy_works(admin, slip):
-    admin.change(f"pcs resource update cyrus_storage {slip}")
+    admin.run(f"pcs resource update cyrus_storage {slip}")
     name, _, value = slip.partition("=")
     wait_for("degraded", lambda: value in admin.degraded("cyrus_storage"))
     [finding] = admin.warnings()

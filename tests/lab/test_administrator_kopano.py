@@ -16,7 +16,7 @@ def admin(image):
 
 
 def test_each_mistyped_parameter_is_degraded(admin):
-    administrator.mistype_each_parameter(admin)
+    administrator.mistype_each_parameter(admin, "kopano-server")
     admin.cluster.clean_up()
 
 

@@ -154,7 +154,8 @@ def _resources(situation: Situation, with_wrong_parameters: list[str]) -> Iterat
                           f"{situation.status.starting[name]:.0f} s",
                           "Users may get no mail until it has started.",
                           "wait; 'journalctl -e' shows what it is waiting for", places[0])
-        elif degraded and degraded[-1].reason.startswith(next_start.REFUSED):
+        elif degraded and degraded[-1].is_monitored \
+                and degraded[-1].reason.startswith(next_start.REFUSED):
             if name not in with_wrong_parameters:
                 found = f"'{name}' on {degraded[-1].node} is degraded: {degraded[-1].reason}"
                 yield parameters.refused_start(resource, found)
