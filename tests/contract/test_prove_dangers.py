@@ -164,6 +164,17 @@ def test_device_whose_node_depends_on_a_rule_is_an_assumption(sandbox: Sandbox) 
     assert "the rule for pcmk_host_list of bmc is right" in document["assumed"]
 
 
+@pytest.mark.parametrize("limit, ending", [
+    ("0", "until alice is back"),
+    ("30min", "until alice is back, or shutdown-lock-limit has passed")])
+def test_shutdown_lock_is_not_taken_for_the_failure_timeout(sandbox: Sandbox, limit, ending):
+    lock = f"property shutdown-lock=true shutdown-lock-limit={limit}\n"
+    document = prove(sandbox, NODES + DATABASE + STRIP + DEFAULTS + lock, code=1)
+    finding, = [finding for finding in document["findings"] if finding["cause"] == "away:reboot"]
+    assert "shutdown-lock keeps" in finding["story"] and finding["story"].endswith(ending)
+    assert finding["remedy"].startswith("shutdown-lock=false")
+
+
 def test_restart_caused_by_a_returning_node_is_found(sandbox: Sandbox) -> None:
     assert dangers(sandbox, NODES + WITHOUT_INTERLEAVE + STRIP + DEFAULTS) == {"service restarts"}
 

@@ -125,6 +125,13 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
     if status.online and not usable:
         return (f"{join_names(status.online)} {'is' if len(status.online) == 1 else 'are'} in "
                 "standby", leave_standby(situation, status.online[0]))
+    for resource in needed:
+        node = status.locks.get(resource.identifier)
+        if node and node not in status.online:
+            # `crm_resource --refresh` does not remove a lock while Corosync runs on that node.
+            return (f"shutdown-lock keeps it for {node}",
+                    f"start the cluster on {node}; to start the resources elsewhere: "
+                    "crm_attribute --name shutdown-lock --delete")
     for name in (resource.identifier
                  for resource in needed if not status.places.get(resource.identifier)):
         bans = {failure.node: failure.reason for failure in status.failures

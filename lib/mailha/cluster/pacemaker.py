@@ -152,6 +152,7 @@ class Status:
     started: when a resource was last started on a node, in seconds since 1970.
     stopped: (resource, node) pairs with a clean stop since the node has joined the cluster.
     unmanaged: the resources that Pacemaker does not manage.
+    locks: the node for which shutdown-lock keeps a resource. An older crm_mon does not show it.
     at_threshold: (resource, node) pairs that have reached migration-threshold, so the resource will
         not start on that node.
     """
@@ -188,6 +189,7 @@ class Status:
         self.failed: dict[str, str] = {}
         self.changing: set[str] = set()
         self.unmanaged: list[str] = []
+        self.locks: dict[str, str] = {}
         for resource in root.iter("resource"):
             name = resource.get("id", "").partition(":")[0]
             places = {node.get("name", "") for node in resource.iter("node")}
@@ -202,6 +204,8 @@ class Status:
                 self.changing.add(name)
             if resource.get("managed") == "false":
                 self.unmanaged.append(name)
+            if resource.get("locked_to"):
+                self.locks[name] = resource.attrib["locked_to"]
         self.starting = _starting(root)
         self.started = {
             (resource.get("id", ""), node.get("name", "")): moment

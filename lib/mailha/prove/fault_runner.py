@@ -202,9 +202,9 @@ class FaultRunner:
         if case.flaw.cause == verdict.NO_SPARE:     # a replay would have all nodes in service
             return Advice("", remedies.fallback(self._configuration, case.flaw.cause))
         world = self._replay(case.injected) if case.injected else self.start
-        until = ""
+        until = case.flaw.until
         if case.injected and case.flaw.lost and case.flaw.severity == verdict.SERVICE \
-                and not world.doubled:
+                and not world.doubled and not until:
             until = verdict.recovery_condition(self._simulation, world, case.flaw.lost)
         for change in remedies.candidates(self._configuration, case.flaw.cause, case.flaw.conflict):
             altered = copy.deepcopy(self._configuration.cib)

@@ -195,6 +195,13 @@ def _require_fencing(cib: Element, injected: Sequence[Fault]) -> bool:
     return bool(pairs)
 
 
+def _remove_shutdown_lock(cib: Element, injected: Sequence[Fault]) -> bool:
+    pairs = cib.findall("configuration/crm_config/*/nvpair[@name='shutdown-lock']")
+    for pair in pairs:
+        pair.set("value", "false")
+    return bool(pairs)
+
+
 def _add_monitor(cib: Element, injected: Sequence[Fault]) -> bool:
     """Add a monitor for each role to the target of the fault."""
     for primitive in cib.iter("primitive"):
@@ -295,6 +302,9 @@ _FAILURE_TIMEOUT = Remedy("failure-timeout=10min in rsc_defaults",
 _PREFER_WORKING_PING = Remedy("prefer the nodes whose ping works instead of banning the others: "
                               "'rule 10000: not_defined pingd or pingd gt 0'", _prefer_ping)
 
+_NO_SHUTDOWN_LOCK = Remedy("shutdown-lock=false, or move the resources away before each shutdown",
+                           _remove_shutdown_lock)
+
 _INTERLEAVED = Remedy("interleave=true for its clones", _enable_in_clones("interleave"))
 _NOTIFIED = Remedy("notify=true for its clone", _enable_in_clones("notify"))
 
@@ -314,7 +324,8 @@ _REMEDIES_BY_CAUSE: dict[str, Sequence[Remedy]] = {
     verdict.COLLATERAL: (_IGNORE_STOP,),
     verdict.RESTARTS: (_INTERLEAVED,),
     verdict.NEVER: (_NOTIFIED, _FOLLOW_PROMOTED, _FENCING),
-    verdict.AWAY: (_FAILURE_TIMEOUT, _PREFER_WORKING_PING, _FOLLOW_PROMOTED, _FENCING),
+    verdict.AWAY: (_FAILURE_TIMEOUT, _PREFER_WORKING_PING, _FOLLOW_PROMOTED, _FENCING,
+                   _NO_SHUTDOWN_LOCK),
     verdict.FAILBACK: (*_STICKY, _LOWER_PREFERENCE, _INFINITELY_STICKY)}
 
 _FALLBACKS = {

@@ -6,6 +6,7 @@ from __future__ import annotations
 import shlex
 from typing import NamedTuple, Sequence
 
+from mailha.cluster.cib import boolean, is_zero, property_values
 from mailha.cluster.mail_pair import is_mail_pair
 from mailha.common.errors import join_names
 from mailha.prove import agent_traits, faults, reasons
@@ -33,6 +34,7 @@ class Flaw(NamedTuple):
     twice: the resources that are active on two nodes.
     only: the only node that the resource may run on.
     depends_on: a condition outside the configuration that must hold for the flaw to exist.
+    until: how long the resources stay down, if recovery_condition() cannot find that.
     """
 
     severity: str
@@ -43,6 +45,7 @@ class Flaw(NamedTuple):
     twice: frozenset[str] = frozenset()
     only: str = ""
     depends_on: str = ""
+    until: str = ""
 
     @property
     def about(self) -> frozenset[str]:
@@ -138,8 +141,9 @@ def judge(configuration: ProvedConfiguration, start: World, world: World, inject
     pinned = _one_node_flaws(configuration, lost - runnable)
     if runnable:
         # Resources that are down because they are pinned to one node get a finding of their own.
-        return [_outage_flaw(configuration, world, frozenset(runnable if pinned else lost),
-                             injected), *pinned]
+        outage = _outage_flaw(configuration, world, frozenset(runnable if pinned else lost),
+                              injected)
+        return [_with_shutdown_lock(configuration, start, outage, injected[-1]), *pinned]
     if lost and not pinned and len(injected) == 1:      # two faults may take both nodes of any pair
         labels = _labels(configuration, {name.partition(":")[0] for name in lost})
         return [Flaw(SERVICE, f"{AWAY}:{injected[0].kind}",
@@ -381,6 +385,24 @@ def _outage_flaw(configuration: ProvedConfiguration, world: World, lost: frozens
             return Flaw(SERVICE, cause, f"{conflict.text}, so {down}", lost,
                         (conflict.first, conflict.second))
     return Flaw(SERVICE, cause, f"{world.reason}, so {down}" if world.reason else down, lost)
+
+
+def _with_shutdown_lock(configuration: ProvedConfiguration, start: World, outage: Flaw, fault: Fault
+                        ) -> Flaw:
+    """Return an outage, with shutdown-lock as its reason if it is one.
+
+    The simulated history has no locks, so any further run of the scheduler would end the outage.
+    """
+    model, node = configuration.model, fault.target
+    has_lock = any(value and boolean(value) for value in property_values(model, "shutdown-lock"))
+    ran_there = {configuration.resource(name).name for name, host in start.active if host == node}
+    if outage.cause != f"{AWAY}:reboot" or not has_lock or ran_there.isdisjoint(outage.about):
+        return outage
+    until = f"until {node} is back"
+    if all(value and not is_zero(value) for value in property_values(model, "shutdown-lock-limit")):
+        until += ", or shutdown-lock-limit has passed"
+    down = _stay_down(configuration, set(outage.about))
+    return outage._replace(text=f"shutdown-lock keeps its resources for it, so {down}", until=until)
 
 
 def _one_node_flaws(configuration: ProvedConfiguration, lost: set[str]) -> list[Flaw]:
