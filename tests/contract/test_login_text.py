@@ -122,6 +122,12 @@ def test_pairing_gets_only_the_offer(bob, tmp_path):
     assert pairing._run_remote([f"{tmp_path}/ssh", "bob"], "cat", "offer") == "offer"
 
 
+def test_pairing_shows_the_errors_of_the_other_node_without_the_marks(bashrc, tmp_path, capfd):
+    bashrc.write_text("")
+    pairing._run_remote([f"{tmp_path}/ssh", "bob"], "echo problem >&2")
+    assert capfd.readouterr() == ("", "problem\n")
+
+
 def test_certificates_of_the_witness_are_found(bob, bashrc):
     for length in (680, 681, 682):      # 680 fills the last line, and needs no padding
         der = b"\x30\x82" + length.to_bytes(2, "big") + bytes(length)

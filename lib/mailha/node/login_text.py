@@ -23,8 +23,9 @@ from mailha.common import errors
 BEGIN, END = b"\036mailha-begin\036", b"\036mailha-end\036"
 
 # The marks are written with escapes, so that they do not occur in the output of ps or `set -x`.
-_FRAME = (r'mark() { printf "\036mailha-$1\036"; printf "\036mailha-$1\036" >&2; }; '
-          'eval "set -- $(printf %b "$1")"; '
+_MARK_BOTH = r'mark() { printf "\036mailha-$1\036"; printf "\036mailha-$1\036" >&2; }; '
+_MARK_STDOUT = r'mark() { printf "\036mailha-$1\036"; }; '
+_FRAME = ('eval "set -- $(printf %b "$1")"; '
           'mark begin; "$@"; code=$?; mark end; printf "$code;"; exit $code')
 
 RSYNC_PATH = r"""exec /bin/sh -c 'printf "\036mailha-begin\036" >&2; exec rsync "$@"' sh"""
@@ -33,15 +34,18 @@ RSYNC_PATH = r"""exec /bin/sh -c 'printf "\036mailha-begin\036" >&2; exec rsync 
 _LONGEST_QUOTE = 100
 
 
-def frame(argv: Sequence[str]) -> str:
+def frame(argv: Sequence[str], *, marks_stderr: bool = True) -> str:
     """Return a shell command that runs a program, and marks its output on stdout and stderr.
 
     The login shell may be fish or tcsh. Even between single quotes, these interpret a backslash,
     "!" or a newline. So such bytes are sent as octal escapes, which /bin/sh decodes.
+
+    marks_stderr: False if stderr goes to the administrator's terminal.
     """
     words = os.fsencode(shlex.join(argv))
     escaped = re.sub(rb"[^ -~]|[\\!]", lambda match: b"\\0%03o" % ord(match[0]), words)
-    return shlex.join(["/bin/sh", "-c", _FRAME, "sh", escaped.decode("ascii")])
+    script = (_MARK_BOTH if marks_stderr else _MARK_STDOUT) + _FRAME
+    return shlex.join(["/bin/sh", "-c", script, "sh", escaped.decode("ascii")])
 
 
 def unframe(output: bytes) -> bytes:

@@ -129,9 +129,10 @@ def _run_remote(login: Sequence[str], script: str, text: str = "") -> str:
     This bypasses mailha.node and has no timeout, because ssh uses the administrator's terminal to
     ask for a password and to confirm the host key.
     """
+    command = login_text.frame(["sh", "-c", script], marks_stderr=False)
     try:
-        result = subprocess.run([*login, login_text.frame(["sh", "-c", script])],
-                                input=text.encode(), stdout=subprocess.PIPE, check=False)
+        result = subprocess.run([*login, command], input=text.encode(), stdout=subprocess.PIPE,
+                                check=False)
     except OSError as error:
         raise errors.Failed(f"cannot run ssh: {error.strerror}",
                             remedy="install the OpenSSH client") from None
