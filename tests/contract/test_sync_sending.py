@@ -145,6 +145,39 @@ def test_flush_waits_for_a_change_made_during_the_transfer(
     assert contents == ["2"]
 
 
+def test_node_that_only_votes_need_not_be_paired(nodes: Nodes) -> None:
+    nodes.settings["peers"] = ("bob", "carol")
+    nodes.start()
+    nodes.flush()
+    assert nodes.verdict()[1] == ("this node is not paired with carol; run 'mailha sync pair "
+                                  "carol', or name only the mail nodes in the parameter peers")
+
+
+def test_attributes_return_after_pacemaker_has_lost_them(nodes: Nodes, monkeypatch) -> None:
+    """pacemaker-attrd 2.1.5 writes to the CIB after each -B, and after -U only for a new value."""
+    attributes, writes, run = {}, [], nodes.alice.machine.children.run
+
+    def attrd_updater(argv, **options):
+        if argv[0] != "/usr/sbin/attrd_updater":
+            return run(argv, **options)
+        name, option, value = argv[2:5]
+        if option == "-B" or attributes.get(name) != value:
+            writes.append(name)
+        attributes[name] = value
+
+    monkeypatch.setattr(nodes.alice.machine.children, "run", attrd_updater)
+    nodes.settings["in_cluster"] = True
+    nodes.start()
+    nodes.flush()
+    nodes.verdict()
+    attributes.clear()
+    writes.clear()
+    for _ in range(2):
+        nodes.verdict()
+    assert attributes[f"mailha-sync-{RESOURCE}-state"] == "bob in step"
+    assert len(attributes) == 4 and writes.count(f"mailha-sync-{RESOURCE}-conflicts") == 1
+
+
 def test_newly_paired_node_is_synced_at_once(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica, "COMPARE_INTERVAL", 1000.0)
     peers.forget(nodes.alice.machine, "bob")

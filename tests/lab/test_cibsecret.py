@@ -50,7 +50,7 @@ def lab(make_lab, tmp_path_factory):
 
 
 def check(lab):
-    """Return the warnings about fencing as (name, node), after looking for secrets in the output."""
+    """Return the warnings about fencing as (name, node). No output may have a secret."""
     result = lab.execute("alice", ["mailha", "check", "--json"], timeout=150, check=False)
     output = result.stdout + result.stderr + sh(lab, "bob", "mailha check --facts")
     assert BMC_PASSWORD not in output and lab.bmc("bob").address not in output

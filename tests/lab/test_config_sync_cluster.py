@@ -195,6 +195,13 @@ def test_change_on_standby_is_reported_and_reverted(lab: Lab) -> None:
     wait_for("the group on alice", functools.partial(runs_on, lab, "alice"))
 
 
+def test_deleted_attribute_returns(lab: Lab) -> None:
+    wait_for("the attribute", lambda: attribute(lab, "state") == "bob in step")
+    sh(lab, "alice", "attrd_updater --name mailha-sync-sync-state --delete")
+    query = "attrd_updater --name mailha-sync-sync-state --node alice --query"
+    wait_for("its return", lambda: "bob in step" in sh(lab, "alice", query))
+
+
 def test_new_cluster_node_is_noticed_without_restart(lab: Lab) -> None:
     # The new node never comes online, and must not be fenced for that.
     sh(lab, "alice", """crm_attribute --name startup-fencing --update false

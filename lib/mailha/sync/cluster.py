@@ -82,18 +82,15 @@ def addresses(cib: Cib) -> tuple[str, ...]:
     return tuple(sorted(floating))
 
 
-def set_attributes(machine: Machine, resource: str, attributes: Mapping[str, str],
-                   shown: dict[str, str]) -> None:
-    """Set the attributes that have changed.
+def set_attributes(machine: Machine, resource: str, attributes: Mapping[str, str]) -> None:
+    """Set the attributes of a resource. Stop at the first error.
 
-    shown: the current attribute values; updated in place.
+    Unchanged values are sent too, because Pacemaker may have lost them, as at its restart. With -U
+    they do not make it run its scheduler; with -B they would.
     """
     for name, value in attributes.items():
-        # Each update makes Pacemaker run its scheduler, so skip the unchanged values.
-        if shown.get(name) != value:
-            if not _run_attrd_updater(machine, resource, name, "-B", value, "-d", "2s"):
-                return
-            shown[name] = value
+        if not _run_attrd_updater(machine, resource, name, "-U", value, "-d", "2s"):
+            return
 
 
 def delete_attributes(machine: Machine, resource: str) -> None:

@@ -59,6 +59,10 @@ KEYGEN_TIMEOUT = 30.0
 NODE_NAME_TIMEOUT = 5.0
 
 
+class NotPaired(errors.Failed):
+    """This node has no file for a peer."""
+
+
 class Peer(NamedTuple):
     """A node that receives the configuration from this node.
 
@@ -97,7 +101,7 @@ def find(machine: Machine, node: str) -> Peer:
     try:
         data = machine.files.read(path, LARGEST)
     except FileNotFoundError:
-        raise errors.Failed(f"this node is not paired with {node}", remedy=remedy) from None
+        raise NotPaired(f"this node is not paired with {node}", remedy=remedy) from None
     except OSError as error:
         raise errors.Failed(f"cannot read {path}: {error.strerror}", remedy=remedy) from None
     try:

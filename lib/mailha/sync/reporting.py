@@ -54,7 +54,6 @@ class SyncReport:
         self.replicas: list[Replica] = []
         self.unpaired: Mapping[str, errors.MailhaError] = {}
         self._source = source
-        self._shown: dict[str, str] = {}
 
     def handlers(self) -> dict[str, Handler]:
         """Return the handlers for the control socket, by request name."""
@@ -170,8 +169,7 @@ class SyncReport:
                           "'mailha sync status'")
                 code, reason = errors.DEGRADED, "; ".join(filter(None, (advice, reason)))
         if self._source.settings.in_cluster:
-            set_attributes(self._source.machine, self._source.places.resource, self._attributes(),
-                           self._shown)
+            set_attributes(self._source.machine, self._source.places.resource, self._attributes())
         return f"{code} {' '.join(reason.split())}\n"
 
     def _flush(self, request: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -129,7 +129,7 @@ def _restart_peer_threads(source: SyncSource, report: SyncReport) -> object:
             if name != source.settings.node:
                 replicas.append(Replica(peers.find(machine, name), source))
         except errors.MailhaError as error:
-            unpaired[name] = error
+            unpaired[name] = _with_advice_for_voter(source, name, error)
     old_replicas = report.replicas
     source.listeners = {replica.node: replica.add for replica in replicas}
     report.replicas, report.unpaired = replicas, unpaired
@@ -139,6 +139,16 @@ def _restart_peer_threads(source: SyncSource, report: SyncReport) -> object:
         replica.start()
     notify(f"STATUS=sending to {', '.join(replica.node for replica in replicas) or 'no peer'}")
     return signature
+
+
+def _with_advice_for_voter(source: SyncSource, node: str, error: errors.MailhaError
+                           ) -> errors.MailhaError:
+    """Return the error about a peer. A third node may only vote, and then needs no pairing."""
+    others = set(source.settings.peers) - {source.settings.node, node}
+    if not others or not isinstance(error, peers.NotPaired):
+        return error
+    return errors.Failed(error.reason, remedy=f"run 'mailha sync pair {node}', or name only the "
+                                              "mail nodes in the parameter peers")
 
 
 def _flush(source: SyncSource, report: SyncReport) -> None:
