@@ -169,6 +169,25 @@ def test_value_that_depends_on_a_rule_is_reported_without_a_login(alice, name):
     assert [request["ip"] for request in inputs(alice)] == ["192.0.2.1"]
 
 
+@pytest.mark.parametrize("name", ["password", "ip"])
+def test_value_that_depends_on_the_node_is_that_of_this_node(alice, name):
+    configure(alice, bmcs(alice, more_for_bob=by_rule(name, "192.0.2.9", "#uname")))
+    assert findings(alice) == []
+    assert [request[name] for request in inputs(alice) if request["node"] == "bob"] == ["192.0.2.9"]
+
+
+def test_address_that_is_used_twice_only_on_the_other_node_is_found(alice):
+    same = {**LOGINS, "bob": {**LOGINS["bob"], "ip": "192.0.2.1"}}
+    configure(alice, bmcs(alice, more_for_bob=by_rule("ip", "192.0.2.2", "#uname"), logins=same))
+    assert [found["check"] for found in findings(alice)] == ["fence-address-twice"]
+
+
+def test_delay_that_only_the_other_node_has_prevents_the_race(alice):
+    delay = by_rule("pcmk_delay_base", "5s", "#uname").replace('"eq"', '"ne"')
+    configure(alice, bmcs(alice, more_for_bob=delay).replace("8s", "0"))
+    assert findings(alice) == []
+
+
 def test_delay_that_depends_on_a_rule_does_not_keep_the_device_from_being_tested(alice):
     resources = bmcs(alice, more_for_bob=by_rule("pcmk_delay_base", "5s")).replace("8s", "0")
     configure(alice, resources)
@@ -209,6 +228,14 @@ def test_guard_is_degraded_if_a_rule_chooses_the_nodes_of_a_device(guard):  # no
     assert answer.code == 190 and "'st-alice': pcmk_host_list depends on" in answer.reason
 
 
+def test_device_that_fences_the_peer_of_each_node_is_not_called_missing(guard):  # noqa: F811
+    both = device("st", targets="alice", more=by_rule("pcmk_host_list", "bob", "#uname"))
+    guard.configure(resources=both)
+    guard.pacemaker.fencer = {"bob": "st"}
+    assert guard.start().code == 0
+    assert "'st': pcmk_host_list depends on" in guard.monitor().reason
+
+
 def test_guard_accepts_a_password_that_depends_on_a_rule(guard):  # noqa: F811
     guard.configure(resources=bmcs(guard.machine, more_for_bob=by_rule("password", "other")))
     assert (guard.start().code, guard.monitor().code) == (0, 0)
@@ -238,6 +265,12 @@ def test_drill_passes_the_secret_of_a_template_and_a_referenced_value():
     cut_power(machine, resources)
     expected = {"password": "two", "username": "u", "ip": "u", "ipport": "2", "outlet": "bob"}
     assert inputs(machine) == [{"action": "off", "nodename": "bob", **expected}]
+
+
+def test_drill_passes_the_value_of_this_node():
+    machine = FakeMachine()
+    cut_power(machine, bmcs(machine, more_for_bob=by_rule("password", "other", "#uname")))
+    assert [request["password"] for request in inputs(machine)] == ["other"]
 
 
 def test_drill_powers_nothing_off_unless_it_knows_the_values_of_the_whole_level():
@@ -290,7 +323,7 @@ def hide(pair, name, agent="fence_ipmi"):
 
 def add_rule(pair, name):
     pair.cluster.cib.xpath("//primitive[@type='fence_ipmi']")[0].append(
-        etree.fromstring(by_rule(name, "other"))
+        etree.fromstring(by_rule(name, "other", "#uname"))
     )
 
 

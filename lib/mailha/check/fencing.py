@@ -118,7 +118,10 @@ def _wrong_node_names(situation: Situation) -> Iterator[Finding]:
 
 def _shared_address(situation: Situation) -> Iterator[Finding]:
     """Yield each pair of devices that use the same BMC to fence different nodes."""
-    for first, second, address in shared_addresses(situation.cib, situation.hidden_addresses):
+    shared: set[tuple[str, str, str]] = set()
+    for member in situation.cib.members():
+        shared.update(shared_addresses(situation.cib.on(member.name), situation.hidden_addresses))
+    for first, second, address in sorted(shared):
         yield Finding(
             catalog.FENCE_ADDRESS_TWICE, CRITICAL,
             f"'{first}' and '{second}' fence different nodes through the same address, {address}",
@@ -134,7 +137,7 @@ def _fence_race(situation: Situation) -> Iterator[Finding]:
             or situation.votes.tie_breaker:
         return
     delays = property_values(situation.cib, "priority-fencing-delay")
-    for resource in all_resources(situation.cib):
+    for resource in all_resources(situation.cib.on("")):
         if resource.identifier in configured:
             delays = delays.union(*map(resource.values, _DELAY_PARAMETERS))
     if any(value and not is_zero(value) for value in delays):

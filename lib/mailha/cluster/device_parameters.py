@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from mailha.cluster import secrets
+from mailha.cluster import pacemaker, secrets
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -21,6 +21,8 @@ ADDRESS = ("ip", "ipaddr", "hostname")
 """The names that agents have for the address of a device."""
 
 _NOT_SET = "#default"
+
+QUERY_TIMEOUT = 5.0
 
 
 class ValueUnknown(errors.Failed):
@@ -45,23 +47,31 @@ class DeviceParameters:
 
 
 def fence_resources(cib: Cib) -> list[Resource]:
-    """Return the fencing resources that are enabled."""
-    resources = [resource for resource in all_resources(cib) if not resource.is_stopped]
+    """Return the enabled fencing resources, with the values that they can have on any node."""
+    resources = [resource for resource in all_resources(cib.on("")) if not resource.is_stopped]
     return [resource for resource in resources if resource.standard == "stonith"]
 
 
 def read(machine: Machine, cib: Cib, device: str) -> DeviceParameters:
     """Return the parameters with which Pacemaker calls the agent of a device on this node.
 
-    Raises ValueUnknown, or an error of secrets.read().
+    Raises ValueUnknown, or an error of secrets.read(). Raises errors.Failed if the name of this
+    node is needed, and Pacemaker does not answer.
     """
-    resource = next(resource for resource in all_resources(cib) if resource.identifier == device)
-    unknown = unknown_login_names(cib, resource)
+    resource = _find(cib, device, "")
+    unknown = list(filter(is_for_agent, unknown_names(cib, resource)))
     if unknown:
         raise unknown_error(resource, unknown)
+    if varying_names(cib, resource):
+        resource = _find(cib, device, cib.node or pacemaker.own_name(machine, QUERY_TIMEOUT))
     values = {name: value for name, value in resource.parameters().items() if value != _NOT_SET}
     hidden = {name: secrets.read(machine, device, name) for name in secret_names(cib, resource)}
     return DeviceParameters({**values, **hidden}, list(hidden.values()))
+
+
+def is_for_agent(name: str) -> bool:
+    """Return False for the fencer's own timeouts, delays and retries."""
+    return name.startswith("pcmk_host_") or not name.startswith("pcmk_")
 
 
 def secret_names(cib: Cib, resource: Resource) -> list[str]:
@@ -69,19 +79,28 @@ def secret_names(cib: Cib, resource: Resource) -> list[str]:
     return [name for name in _names(cib) if secrets.PLACEHOLDER in resource.values(name)]
 
 
+def varying_names(cib: Cib, resource: Resource) -> list[str]:
+    """Return the parameters of a resource that have several possible values."""
+    return [name for name in _names(cib) if len(resource.values(name)) > 1]
+
+
 def unknown_names(cib: Cib, resource: Resource) -> list[str]:
-    """Return the parameters of a device whose values cannot be determined."""
-    names = {name for name in _names(cib) if len(resource.values(name)) > 1}
+    """Return the parameters of one of fence_resources() whose values cannot be determined.
+
+    A value may depend on the name of the node that calls the agent, unless it is one of TARGETS.
+    """
+    names = set(varying_names(cib, resource)).intersection(TARGETS)
+    for member in cib.members():
+        names.update(varying_names(cib, _find(cib, resource.identifier, member.name)))
     if resource.is_cloned:
         # Pacemaker 2.1.5 looks for the secrets under the name of an instance, such as "fence:0".
         names.update(secret_names(cib, resource))
     return sorted(names)
 
 
-def unknown_login_names(cib: Cib, resource: Resource) -> list[str]:
-    """Return unknown_names(), without the fencer's own timeouts, delays and retries."""
-    names = unknown_names(cib, resource)
-    return [name for name in names if name.startswith("pcmk_host_") or not name.startswith("pcmk_")]
+def _find(cib: Cib, device: str, node: str) -> Resource:
+    resources = all_resources(cib.on(node))
+    return next(resource for resource in resources if resource.identifier == device)
 
 
 def _names(cib: Cib) -> list[str]:

@@ -73,9 +73,9 @@ class Device(NamedTuple):
 
 
 def devices(cib: Cib) -> dict[str, Device]:
-    """Return the fencing devices by id, except fence_watchdog."""
+    """Return the fencing devices by id, except fence_watchdog. They are the same on each node."""
     by_name = {}
-    for resource in all_resources(cib):
+    for resource in all_resources(cib.on("")):
         standard, _, agent = resource.agent.partition(":")
         if standard.lower() == "stonith" and agent != WATCHDOG_AGENT:
             node = resource.value("node").lower() if method_of(agent).one_node else ""
@@ -336,7 +336,7 @@ def has_watchdog(cib: Cib, node: str) -> bool:
     values = property_values(cib, "have-watchdog")
     if any(value is None or boolean(value) is not True for value in values):
         return False
-    limits = [_nodes_of(resource) for resource in all_resources(cib)
+    limits = [_nodes_of(resource) for resource in all_resources(cib.on(""))
               if resource.agent.endswith(f":{WATCHDOG_AGENT}") and not resource.is_stopped]
     return not limits or not limits[0] or node.lower() in limits[0]
 

@@ -34,12 +34,13 @@ def why_untestable(cib: Cib) -> str:
 
     A test of that device would be a failed login.
     """
-    for resource in all_resources(cib):
+    for resource in all_resources(cib.on("")):
         if resource.standard != "stonith":
             continue
         for name in device_parameters.secret_names(cib, resource):
             return f"{name} of '{resource.identifier}' is in cibsecret"
-        for name in device_parameters.unknown_login_names(cib, resource):
+        varying = device_parameters.varying_names(cib, resource)
+        for name in filter(device_parameters.is_for_agent, varying):
             return f"{name} of '{resource.identifier}' depends on a rule, or is set twice"
     return ""
 

@@ -126,7 +126,7 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
 
 def _require_known_values(cib: Cib, node: str) -> None:
     """Raise errors.Failed if the new machine would lack secrets, or cannot be tested."""
-    for resource in all_resources(cib):
+    for resource in all_resources(cib.on("")):
         if secret_names(cib, resource):
             raise errors.Failed(
                 f"nothing was changed, because '{resource.identifier}' has a value in cibsecret",
