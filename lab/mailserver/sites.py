@@ -404,3 +404,44 @@ sed -i 's|^# *\\(Alias /roundcube\\)|\\1|' /etc/roundcube/apache.conf
 systemctl restart rspamd dovecot postfix@- apache2
 """
 """Postfix and Dovecot with their users in MariaDB, Rspamd, Redis, and Roundcube behind Apache."""
+
+SHOP_WITH_LDA = f"""
+{SHOP}
+printf 'service %s {{\\nunix_listener %s {{\\nuser = vmail\\n}}\\n}}\\n' \\
+    auth auth-userdb stats stats-writer >>/etc/dovecot/local.conf
+lda='user=vmail argv=/usr/lib/dovecot/dovecot-lda -d ${{recipient}}'
+postconf -M "lda/unix=lda unix - n n - - pipe $lda"
+postconf -e virtual_transport=lda lda_destination_recipient_limit=1
+systemctl restart dovecot postfix@-
+"""
+"""SHOP, whose Postfix delivers through a pipe."""
+
+FOR_COLLEGE = Recipe("college", (
+    "sudo", "exim4-daemon-light", "cyrus-imapd", "sasl2-bin", "libsasl2-modules"),
+    before=_ARCHIVE, after=_AS_INSTALLED)
+
+COLLEGE = f"""
+{INSTALL} exim4-daemon-light cyrus-imapd sasl2-bin libsasl2-modules
+sed -i '/^\\s*\\(nntp\\|http\\|pop3\\)\\s/d' /etc/cyrus.conf
+echo 'autocreate_post: yes' >>/etc/imapd.conf
+adduser --quiet --disabled-password --gecos '' anna
+echo {PASSWORD} | saslpasswd2 -p -c anna; chown cyrus:mail /etc/sasldb2
+cat >/etc/exim4/conf.d/transport/30_local_cyrus <<'END'
+cyrus:
+  driver = pipe
+  command = /usr/sbin/cyrdeliver $local_part_data
+  user = cyrus
+  current_directory = /
+  message_prefix =
+END
+printf '%s = 0\\n' smtp_accept_queue_per_connection smtp_accept_max_per_connection \\
+    >/etc/exim4/conf.d/main/00_local
+sed -i "s/^dc_eximconfig_configtype=.*/dc_eximconfig_configtype='internet'/
+    s/^dc_other_hostnames=.*/dc_other_hostnames='college.example'/
+    s/^dc_local_interfaces=.*/dc_local_interfaces=''/
+    s/^dc_use_split_config=.*/dc_use_split_config='true'/
+    s/^dc_localdelivery=.*/dc_localdelivery='cyrus'/" /etc/exim4/update-exim4.conf.conf
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet cyrus-imapd
+systemctl restart cyrus-imapd exim4
+"""
+"""Exim, which delivers to Cyrus with cyrdeliver."""

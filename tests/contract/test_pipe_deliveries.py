@@ -9,6 +9,9 @@ from exchanging import AWAIT, SUITE
 from two_machines import ADDRESS, AGENTS
 
 from mailha.products import programs
+from mailha.services import contents
+from mailha.site import settings
+from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from mailserver import recipe
 from twonode import layer
 
@@ -124,7 +127,7 @@ def run_row(host, script):
 class PipeSite:
     """An MTA and a mail server on one machine, with the settings that setup gives them."""
 
-    def __init__(self, host, mta, server, wrapper=""):
+    def __init__(self, host, mta, server, wrapper="", then=":"):
         self.host, self.mta, self.server = host, mta, server
         command = COMMAND[server]
         if wrapper == PROCMAILRC:
@@ -135,7 +138,7 @@ class PipeSite:
             command = "/usr/local/bin/store"
         host.write("/root/send", SEND)
         self.sh(f"useradd -m anna\n{PREPARE[server]}")
-        self.sh(CONFIGURE[mta], command)
+        self.sh(CONFIGURE[mta] + then, command)
         if server == "cyrus":
             assert run_row(host, ROW[mta].inspect)
             assert run_row(host, ROW[mta].configure) == run_row(host, ROW[mta].inspect) == ""
@@ -180,7 +183,19 @@ class PipeSite:
 def test_stop_does_not_wait_for_the_end_of_the_mail_and_bounces_nothing(
     machines, mta, server, wrapper
 ):
-    site = PipeSite(machines.alice, mta, server, wrapper)
+    stop_under_mail(PipeSite(machines.alice, mta, server, wrapper))
+
+
+@pytest.mark.parametrize("mta", ["postfix"])
+@pytest.mark.parametrize("server", ["dovecot", "cyrus"])
+def test_mailbox_command_bounces_nothing(machines, mta, server):
+    # Cyrus rejects the first line that local(8) adds.
+    local = "postconf -MX store/unix; postconf -X local_transport\n"
+    local += 'postconf "mailbox_command=tail -n +2 | $1"'
+    stop_under_mail(PipeSite(machines.alice, mta, server, then=local))
+
+
+def stop_under_mail(site):
     site.sh("setsid python3 /root/send 100000 </dev/null >/root/sent 2>&1 &")
     seconds = []
     for _ in range(3):
@@ -213,3 +228,119 @@ def test_hung_delivery_is_ended_and_its_message_is_deferred(machines, mta, serve
     site.sh("rm /tmp/hold; await '! pgrep -r RSD -x store'")
     site.start()
     site.assert_all_arrive()
+
+
+@pytest.mark.parametrize("mta", ["exim"])
+@pytest.mark.parametrize(
+    "server, tool",
+    [("dovecot", "doveadm user anna"), ("cyrus", "/usr/lib/cyrus/bin/ctl_mboxlist -d")],
+)
+def test_stop_does_not_wait_for_a_job_that_keeps_starting_a_tool(machines, mta, server, tool):
+    site = PipeSite(machines.alice, mta, server)
+    job = f"while sleep 0.05; do {tool} & touch /root/ran; done"
+    site.sh(f"setsid sh -c '{job}' </dev/null >/dev/null 2>&1 & await test -e /root/ran")
+    assert site.stop() < 30
+
+
+@pytest.mark.parametrize("server", ["dovecot", "cyrus"])
+def test_mta_that_outlives_the_server_writes_nothing_below_the_mount_point(machines, mta, server):
+    """The mount point is writable here, so only the stopped server keeps the delivery out."""
+    site = PipeSite(machines.alice, mta, server)
+    site.stop()
+    directories = "/mail/ /var/lib/cyrus"
+    site.sh(f"for path in {directories}; do mount -t tmpfs -o mode=777 none $path; done")
+    site.sh(f"python3 /root/send 3 >/root/sent; await \"grep -E 'status=| (==|[*][*]) ' {LOG}\"")
+    site.sh("await '! pgrep -r RSD -x \"dovecot-lda|cyrdeliver\"'")
+    assert site.sh(f"find {directories} -mindepth 1") == ""
+    site.sh(f"umount --lazy {directories}")
+    site.start()
+    site.assert_all_arrive()
+
+
+@pytest.mark.parametrize("mta", ["exim"])
+def test_site_mounts_ends_a_delivery_without_a_bounce(machines, mta):
+    """Any program can start such a delivery with sendmail, also after the stop of the MTA."""
+    host, directories = machines.alice, ["/mail", "/var/spool/exim4"]
+    site = PipeSite(host, mta, "dovecot", HOLDING_WRAPPER.replace("\n", "\ncd /mail\n", 1))
+    listed = machines.plan(machines.add_disk(hosts=[host]), directories).site.contents
+    host.write(contents.FILE, listed.to_json())
+    agent = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mounts {AGENTS}/site-mounts"
+    site.sh(
+        f"""kill $(pgrep -x exim4); mkfs.ext4 -q /dev/san; mkdir -p {MOUNT_POINT}
+        mount /dev/san {MOUNT_POINT}; cp -a --parents "$@" {MOUNT_POINT}; {agent} start
+        touch /tmp/hold; echo n0 >/root/sent
+        echo 'Subject: n0' | sendmail anna@example.org >/dev/null 2>&1
+        await pgrep -x dovecot-lda; {agent} stop
+        test -z "$(pgrep -r RSD -x dovecot-lda; ls -A /mail)"; rm /tmp/hold; {agent} start""",
+        *directories,
+    )
+    site.assert_all_arrive()
+
+
+EXIM_FILE = """\
+keep_environment =
+CODES = 64 : 75
+begin routers
+store:
+  driver = accept
+  transport = store
+begin transports
+  store:
+    # temp_errors = 1
+    driver = pipe
+    command = /usr/local/bin/store
+store_twice:
+  driver = pipe
+  temp_errors = CODES
+any_error:
+  driver = pipe
+  temp_errors = *
+by_lmtp:
+  driver = lmtp
+  socket = /run/cyrus/socket/lmtp
+"""
+
+
+@pytest.mark.parametrize("mta", ["exim"])
+def test_each_pipe_of_exim_keeps_its_codes_and_gets_78(machines, mta):
+    host, row = machines.alice, programs.EXIM_TO_CYRUS
+    host.write("/etc/exim4/exim4.conf", EXIM_FILE)
+    assert run_row(host, row.configure) == run_row(host, row.inspect) == ""
+    expected = EXIM_FILE.replace("temp_errors = CODES", "temp_errors = 64:75:78")
+    expected = expected.replace("    command", "  temp_errors = 75:73:78\n    command")
+    assert host.read("/etc/exim4/exim4.conf") == expected
+
+
+@pytest.mark.parametrize("mta", ["exim"])
+@pytest.mark.parametrize("split", ["true", "false"])
+def test_debians_exim_is_changed_only_if_it_uses_a_pipe(machines, mta, split):
+    host, row = machines.alice, programs.EXIM_TO_CYRUS
+    host.sh(f"echo dc_use_split_config={split} >>/etc/exim4/update-exim4.conf.conf")
+    assert run_row(host, row.inspect) == ""
+    host.write("/etc/procmailrc", f":0 w\n| {COMMAND['cyrus']}\n")
+    assert run_row(host, row.inspect).endswith(":procmail_pipe/temp_errors=75:73:78")
+    assert run_row(host, row.configure) == run_row(host, row.inspect) == ""
+    assert host.sh("update-exim4.conf; exim4 -bP transports | grep -c :78") == "1"
+
+
+@pytest.mark.parametrize("mta", ["postfix"])
+def test_postfix_is_changed_only_if_it_runs_a_command_and_keeps_its_filter(machines, mta):
+    host, row = machines.alice, programs.POSTFIX_TO_CYRUS
+    host.sh("cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf")
+    host.write("/etc/postfix/main.cf", "default_delivery_status_filter = regexp:/etc/postfix/own\n")
+    host.write("/etc/postfix/own", "/^5.7.1 / 4.7.1 later\n")
+    assert run_row(host, row.inspect) == "" and not settings.postfix_runs_commands(host.node)
+    host.sh("postconf mailbox_command=/usr/bin/procmail")
+    assert settings.postfix_runs_commands(host.node)
+    assert run_row(host, row.configure) == run_row(host, row.inspect) == ""
+    tables = "regexp:/etc/postfix/cyrus-replies, regexp:/etc/postfix/own"
+    assert host.sh("postconf -h local_delivery_status_filter") == tables
+    host.sh("rm /etc/postfix/cyrus-replies")
+    assert run_row(host, row.inspect)
+    assert run_row(host, row.configure) == run_row(host, row.inspect) == ""
+    assert host.sh("postconf -h local_delivery_status_filter") == tables
+
+
+def test_row_of_the_other_mta_finds_nothing(machines, mta):
+    [other] = [row for name, row in ROW.items() if name != mta]
+    assert run_row(machines.alice, other.inspect) == run_row(machines.alice, other.configure) == ""

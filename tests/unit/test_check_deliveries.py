@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What `mailha check` says of an MTA that delivers with a command."""
+
+import pytest
+from configurations import configuration
+from fake_machine import FakeMachine
+from test_check import primitive
+
+from mailha.check import deliveries, site
+from mailha.check.site import SiteFacts
+from mailha.cluster import cib
+from mailha.products import programs
+from mailha.services import records
+from mailha.site import settings
+
+POSTFIX = primitive("mta", "ocf:mailha:postfix")
+EXIM = primitive("mta", "ocf:mailha:site-services", part="mta")
+
+
+def cluster(mta=POSTFIX, server="cyrus", attributes='symmetrical="false"'):
+    order = f'<rsc_order id="order" kind="Optional" first="imapd" then="mta" {attributes}/>'
+    resources = primitive("imapd", f"ocf:mailha:{server}") + mta
+    return cib.parse(configuration(resources=resources, constraints=order))
+
+
+@pytest.mark.parametrize(
+    "mta, runs_commands, attributes, is_reported",
+    [
+        (POSTFIX, False, 'symmetrical="false"', False),
+        (POSTFIX, True, 'symmetrical="false"', True),
+        (POSTFIX, True, "", False),
+        (POSTFIX, True, 'symmetrical="false" first-action="stop"', False),
+        (EXIM, False, 'symmetrical="no"', True),
+        (EXIM, False, 'symmetrical="true"', False),
+    ],
+)
+def test_common_stop_is_reported_unless_it_is_safe(mta, runs_commands, attributes, is_reported):
+    facts = {"alice": SiteFacts(), "bob": SiteFacts(runs_commands=runs_commands)}
+    findings = deliveries.find_problems(cluster(mta, attributes=attributes), facts)
+    remedies = [finding.remedy for finding in findings]
+    assert remedies == (["remove symmetrical=false from the constraint order"] * is_reported)
+
+
+@pytest.mark.parametrize(
+    "server, is_active, is_reported",
+    [("cyrus", True, True), ("cyrus", False, False), ("dovecot", True, False)],
+)
+def test_cluster_made_by_hand_is_warned_of_cyrdeliver(monkeypatch, server, is_active, is_reported):
+    def inspect(machine, row):
+        return (
+            {row.settings[0].key: ["main.cf lacks it"]} if row is programs.POSTFIX_TO_CYRUS else {}
+        )
+
+    monkeypatch.setattr(settings, "inspect", inspect)
+    monkeypatch.setattr(settings, "postfix_runs_commands", lambda node: True)
+    machine = FakeMachine()
+    if is_active:
+        machine.files.put(records.path_of("imapd"), b"")
+    facts = site.collect_by_hand(machine, cluster(server=server))
+    assert facts.runs_commands == is_active
+    findings = list(site.find_problems({"alice": SiteFacts(), "bob": facts}))
+    assert [finding.check for finding in findings] == ["site-setting"] * is_reported
+    assert all("Delivery through a pipe" in finding.remedy for finding in findings)
