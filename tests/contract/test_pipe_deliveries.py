@@ -344,3 +344,12 @@ def test_postfix_is_changed_only_if_it_runs_a_command_and_keeps_its_filter(machi
 def test_row_of_the_other_mta_finds_nothing(machines, mta):
     [other] = [row for name, row in ROW.items() if name != mta]
     assert run_row(machines.alice, other.inspect) == run_row(machines.alice, other.configure) == ""
+
+
+def test_only_lda_without_a_lookup_delivers_without_dovecot(machines, mta):
+    host = machines.alice
+    host.sh("useradd anna")
+    host.sh(CONFIGURE[mta], COMMAND["dovecot"])
+    assert not settings.delivers_without_dovecot(host.node)
+    host.sh("sed -i 's/ -d anna/ -f bert/' /etc/postfix/master.cf /etc/exim4/exim4.conf || :")
+    assert settings.delivers_without_dovecot(host.node)

@@ -9,6 +9,7 @@ from test_check import primitive
 from mailha.check import deliveries, site
 from mailha.check.site import SiteFacts
 from mailha.cluster import cib
+from mailha.findings.finding import WARNING
 from mailha.products import programs
 from mailha.services import records
 from mailha.site import settings
@@ -32,6 +33,7 @@ def cluster(mta=POSTFIX, server="cyrus", attributes='symmetrical="false"'):
         (POSTFIX, True, 'symmetrical="false" first-action="stop"', False),
         (EXIM, False, 'symmetrical="no"', True),
         (EXIM, False, 'symmetrical="true"', False),
+        (primitive("mta", "systemd:exim4"), False, 'symmetrical="false"', True),
     ],
 )
 def test_common_stop_is_reported_unless_it_is_safe(mta, runs_commands, attributes, is_reported):
@@ -53,11 +55,21 @@ def test_cluster_made_by_hand_is_warned_of_cyrdeliver(monkeypatch, server, is_ac
 
     monkeypatch.setattr(settings, "inspect", inspect)
     monkeypatch.setattr(settings, "postfix_runs_commands", lambda node: True)
+    monkeypatch.setattr(settings, "delivers_without_dovecot", lambda node: True)
     machine = FakeMachine()
     if is_active:
         machine.files.put(records.path_of("imapd"), b"")
     facts = site.collect_by_hand(machine, cluster(server=server))
-    assert facts.runs_commands == is_active
+    assert facts.runs_commands == is_active and facts.bypasses_server == (server == "dovecot")
     findings = list(site.find_problems({"alice": SiteFacts(), "bob": facts}))
     assert [finding.check for finding in findings] == ["site-setting"] * is_reported
     assert all("Delivery through a pipe" in finding.remedy for finding in findings)
+
+
+@pytest.mark.parametrize(
+    "mta, bypasses_server, levels", [("", True, [WARNING]), ("", False, []), (POSTFIX, True, [])]
+)
+def test_mta_outside_the_cluster_must_not_deliver_without_dovecot(mta, bypasses_server, levels):
+    facts = {"bob": SiteFacts(bypasses_server=bypasses_server)}
+    findings = deliveries.find_problems(cluster(mta, "dovecot", ""), facts)
+    assert [finding.level for finding in findings] == levels

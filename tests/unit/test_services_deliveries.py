@@ -151,6 +151,15 @@ def test_child_of_a_remaining_tool_is_ended_too(cyrus):
     assert not parent.here and not children[0].here
 
 
+def test_program_of_a_server_without_tools_gets_no_signal_under_an_mta(node):
+    node.started()
+    dagent = "/usr/sbin/kopano-dagent"
+    delivery = Program(dagent, arguments=[dagent, "-Fdrafts", "anna"], exit_after=3.0)
+    chain = run_chain(node, DELIVERING, DELIVERING, delivery)
+    timed_stop(node)
+    assert not chain[-1].here and not signals(node, chain)
+
+
 def test_only_sessions_and_queue_runners_of_exim_are_ended(cyrus):
     runner = Program(EXIM, arguments=[EXIM, "-q"])
     left = [

@@ -11,9 +11,9 @@ from typing import Iterator, Mapping
 
 from mailha.check.companions import BY_SETUP
 from mailha.check.site import SiteFacts, has_site
-from mailha.cluster.cib import Cib, all_resources, boolean
+from mailha.cluster.cib import Cib, Resource, all_resources, boolean
 from mailha.findings import catalog
-from mailha.findings.finding import NOTE, Finding
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.catalog import mail_servers
 from mailha.services.contents import SERVICES_AGENT
 from mailha.site.model import is_mta
@@ -27,8 +27,8 @@ def unsafe_orders(cib: Cib, runs_commands: bool) -> list[Mapping[str, str]]:
     servers = {server.identifier for server in mail_servers(cib)}
     mtas = {
         mta.identifier
-        for mta in filter(is_mta, all_resources(cib))
-        if runs_commands or mta.agent == SERVICES_AGENT
+        for mta in _mtas(cib)
+        if runs_commands or mta.agent == SERVICES_AGENT or _is_exim(mta)
     }
     return [
         order.attrib
@@ -41,7 +41,15 @@ def unsafe_orders(cib: Cib, runs_commands: bool) -> list[Mapping[str, str]]:
 
 
 def find_problems(cib: Cib, facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
-    """Yield a note for each of the unsafe_orders(). facts: by node."""
+    """Yield a finding if the MTA does not stop in time. facts: by node."""
+    if not _mtas(cib) and any(own.bypasses_server for own in facts.values()):
+        yield Finding(
+            catalog.STOP_ORDER,
+            WARNING,
+            "the cluster does not stop the MTA, and its dovecot-lda delivers without Dovecot",
+            "A switchover kills such deliveries, so mail can bounce, and the unmount can fail.",
+            "call dovecot-lda with '-d USER', use LMTP, or let the cluster run the MTA",
+        )
     for order in unsafe_orders(cib, any(own.runs_commands for own in facts.values())):
         yield Finding(
             catalog.STOP_ORDER,
@@ -52,3 +60,12 @@ def find_problems(cib: Cib, facts: Mapping[str, SiteFacts]) -> Iterator[Finding]
             if has_site(cib)
             else f"remove symmetrical=false from the constraint {order['id']}",
         )
+
+
+def _mtas(cib: Cib) -> list[Resource]:
+    return [resource for resource in all_resources(cib) if is_mta(resource) or _is_exim(resource)]
+
+
+def _is_exim(resource: Resource) -> bool:
+    """Return True for a resource such as systemd:exim4."""
+    return resource.type.startswith("exim")

@@ -27,6 +27,7 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products import programs
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.products.cyrus.product import PRODUCT as CYRUS
+from mailha.products.dovecot.product import PRODUCT as DOVECOT
 from mailha.services import contents, records
 from mailha.services.contents import MOUNTS_AGENT, SERVICES, Contents
 from mailha.site import messages, originals, settings, survey, unit_guards, units
@@ -59,6 +60,7 @@ class SiteFacts:
     outside: the site's units that are running although the cluster has not started them.
     both: whether each unit in Contents.both is running.
     runs_commands: on the active node, Postfix may deliver mail with a command.
+    bypasses_server: in a cluster that was made by hand, the MTA delivers even without Dovecot.
     """
 
     digest: str = ""
@@ -79,6 +81,7 @@ class SiteFacts:
     both: dict[str, bool] = field(default_factory=dict)
     of_system: list[str] = field(default_factory=list)
     runs_commands: bool = False
+    bypasses_server: bool = False
 
 
 def has_site(cib: Cib) -> bool:
@@ -129,6 +132,8 @@ def collect_by_hand(machine: Machine, cib: Cib) -> SiteFacts:
               if records.is_active(machine, server.identifier)]
     if active:
         facts.runs_commands = settings.postfix_runs_commands(local(machine))
+    if any(map(DOVECOT.runs, active)):
+        facts.bypasses_server = settings.delivers_without_dovecot(local(machine))
     if any(map(CYRUS.runs, active)):
         for row in (programs.POSTFIX_TO_CYRUS, programs.EXIM_TO_CYRUS):
             facts.unmet.update(settings.inspect(machine, row))

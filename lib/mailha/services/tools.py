@@ -65,9 +65,7 @@ class Tools:
         strays: the processes of its programs and tools that are not in `state`.
         """
         service, processes = state.service, [*state.processes, *strays]
-        if not service.tools:
-            return processes
-        # Exim can run an LMTP server as a command, so a helper may be a delivery too.
+        # An MTA can run any of the programs as its command, even an LMTP server.
         tools = [
             process
             for process in (processes if self._manager == DIRECT else strays)

@@ -47,6 +47,11 @@ def postfix_runs_commands(node: Node) -> bool:
     return bool(node.script(programs.POSTFIX_COMMANDS, timeout=TIMEOUT))
 
 
+def delivers_without_dovecot(node: Node) -> bool:
+    """Return True if the node's MTA runs dovecot-lda without -d. Raises errors.Failed."""
+    return bool(node.script(programs.LDA_WITHOUT_LOOKUP, timeout=TIMEOUT))
+
+
 def origin(node: Node) -> str:
     """Return the domain that the site's Postfix appends to "root", or Postfix's default."""
     # On a site with Exim, postconf is missing or has no main.cf.

@@ -39,7 +39,8 @@ A Dovecot that has reached a process_limit or client_limit, is slow, or is block
 
 The stop action terminates every Dovecot process, including those whose master has died, and
 verifies that no process is still using the disk. The master sleeps for a second before it exits. If
-no process that opens mailboxes is left, the agent ends that sleep with SIGUSR2.
+no process that opens mailboxes is left, the agent ends that sleep with SIGUSR2. A running
+dovecot-lda gets 10 seconds to finish. A dovecot-lda or doveadm that starts later is left alone.
 
 {updating.DESCRIPTION}
 

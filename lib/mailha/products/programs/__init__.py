@@ -23,7 +23,12 @@ from mailha.products.programs.others import (
     POSTGRESQL,
     REDIS,
 )
-from mailha.products.programs.pipes import EXIM_TO_CYRUS, POSTFIX_COMMANDS, POSTFIX_TO_CYRUS
+from mailha.products.programs.pipes import (
+    EXIM_TO_CYRUS,
+    LDA_WITHOUT_LOOKUP,
+    POSTFIX_COMMANDS,
+    POSTFIX_TO_CYRUS,
+)
 from mailha.products.programs.postfix import (
     CHANGE_RELAY_ORIGIN,
     DOVECOT,
@@ -50,6 +55,7 @@ __all__ = [
     "CONFIGURE_VARIABLES",
     "EXIM",
     "EXIM_TO_CYRUS",
+    "LDA_WITHOUT_LOOKUP",
     "Loss",
     "POSTFIX",
     "POSTFIX_COMMANDS",

@@ -41,6 +41,15 @@ command_agents() {    # prints "local" and "pipe" if they run a command of the a
 POSTFIX_COMMANDS = _POSTFIX + "command_agents\n"
 """A script that prints something if Postfix may deliver mail with a command."""
 
+LDA_WITHOUT_LOOKUP = r"""
+{
+    postconf -h mailbox_command || :
+    postconf -M || :
+    $(command -v exim4 || echo exim) -bP transports | grep '^command = ' || :
+} 2>/dev/null | grep -E 'dovecot-lda|dovecot/deliver' | grep -vE '\s-[a-z]*d' || :
+"""
+"""A script that prints each command of the MTA that delivers even while Dovecot is stopped."""
+
 _TABLE = "/etc/postfix/cyrus-replies"
 
 POSTFIX_TO_CYRUS = Program(
