@@ -130,6 +130,22 @@ def test_a_service_that_ignores_the_stop_is_killed(make):
     assert [node.call("start"), node.call("stop")] == [0, 0] and node.running() == []
 
 
+def test_stop_of_exim_does_not_wait_for_a_sender_that_keeps_its_connection(make, monkeypatch):
+    exim = "/usr/sbin/exim4"
+    monkeypatch.setitem(UNITS, "exim4.service", 25)
+    node = make(MTA)
+    unit = node.units["exim4.service"]
+    unit.kill_mode = "process"
+    assert node.call("start") == 0
+    processes = node.machine.processes
+    session = processes.run(Program(exim, arguments=[exim, "-bd"]), unit.cgroup)
+    delivery = processes.run(Program(exim, arguments=[exim, "-Mc", "ID"], exit_after=3.0),
+                             unit.cgroup, session.pid)
+    begin = node.machine.clock.monotonic()
+    assert node.call("stop") == 0 and 3 <= node.machine.clock.monotonic() - begin < 5
+    assert session.terms == 1 and delivery.terms == 0 and node.running() == []
+
+
 @pytest.mark.parametrize("state", ["active", "deactivating"])
 def test_stop_ignores_dependencies_while_pacemaker_stops(make, state):
     """Otherwise the stop jobs wait for Pacemaker, which waits for the agent to kill the units."""
