@@ -14,6 +14,7 @@ from wrong_values import wrong_value
 from mailha.agent import loading
 from mailha.cluster import cib
 from mailha.cluster.pacemaker import Status
+from mailha.products.catalog import PRODUCTS
 
 ACTIVE, STANDBY = "bob", "alice"
 """The examples prefer bob."""
@@ -25,8 +26,11 @@ def example(product):
     cluster = Cluster(product, f"t{os.getpid()}-m", SUITE)
     with keep(cluster.lab):
         cluster.up()
-        cluster.guard()
-        yield Administrator(cluster)
+        admin = Administrator(cluster)
+        for resource in admin.resources():
+            if resource.type in (product.agent.name for product in PRODUCTS):
+                admin.run(f"mailha guards on {resource.identifier}", STANDBY)
+        yield admin
 
 
 class Administrator:
@@ -87,7 +91,7 @@ class Administrator:
 
     def restore(self):
         """Load the example's configuration again, and wait until all resources run."""
-        self.change("crm_attribute --name maintenance-mode --delete")
+        self.run("crm_attribute --name maintenance-mode --delete")
         self.change("crm_attribute --name stop-all-resources --update true; crm_resource --cleanup")
         self.run("cibadmin --replace --scope configuration --xml-pipe", input=self._original)
         self.cluster.wait_until("all resources run", self.cluster.all_run)

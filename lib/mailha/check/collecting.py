@@ -246,7 +246,9 @@ def _unit_names(machine: Machine, cib: Cib, resource: Resource, product: Product
 
 def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
     """Return True if a unit cannot be started, even by hand, on a node that lacks the data."""
-    return not guards.find_problem(machine, unit, resource) or any(
+    # After a rename, the standby's guard has the old name until the resource has started there.
+    owner = guards.owner(machine, unit.name) or resource
+    return not guards.find_problem(machine, unit, owner) or any(
         _NEEDS_MOUNT.search(machine.files.read(path)) for path in unit.files)
 
 
