@@ -30,7 +30,7 @@ def cluster(mail_layer):
 @pytest.fixture
 def admin(cluster):
     yield cluster
-    cluster.run("systemctl kill --signal=KILL container || true; systemctl reset-failed")
+    cluster.run("systemctl stop container || true; systemctl reset-failed")
     cluster.restore()
 
 
@@ -39,7 +39,7 @@ def copies_of_the_disks(admin):
 
 
 def start_container(admin, command):
-    admin.run(f"systemd-run --unit=container {command} sleep infinity")
+    admin.run(f"systemd-run --unit=container -p KillSignal=KILL {command} sleep infinity")
     wait_for("the container", lambda: admin.run("pgrep -fx 'sleep infinity'", check=False).stdout)
 
 

@@ -299,6 +299,12 @@ class FakeChildren:
             raise ChildFailed(f"{type(error).__name__}: {error}", command=[name], exit_code=1,
                               errno=getattr(error, "errno", None) or 0) from None
 
+    def unmount(self, process: str, point: str, below: Sequence[str], *, timeout: float) -> None:
+        """Ask the answers for umount."""
+        namespace = [] if process == "self" else ["--namespace", process]
+        for path in [*below, point]:
+            self.run(["umount", *namespace, path], timeout=timeout)
+
     def detach(self, function: Callable[[], None], *, timeout: float) -> None:
         raise AssertionError("the fake machine has no background; use tests/contract")
 

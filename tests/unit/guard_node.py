@@ -53,7 +53,6 @@ class GuardNode:
         monkeypatch.setattr(os, "geteuid", lambda: 0)
         self.machine.files.put("/sys/class/block/vdb/dev", b"8:21\n")
         self.machine.children.answer(["umount"], function=self._umount)
-        self.machine.children.answer(["mount"])
 
     def configure(self, **more: str) -> None:
         """Set the cluster configuration. more: arguments of configurations.configuration()."""

@@ -129,7 +129,7 @@ def test_cluster_resource_is_not_a_companion_service():
                    ["mariadb.service", "php.service"], resources=webmail) == {}
 
 
-BACKUP = "# the good copy\nPASSWORD=secret\n30 2 * * * root rsync --delete /var/spool/cyrus nas:\n"
+BACKUP = "# the good copy\nPASSWORD=hunter2\n30 2 * * * root rsync --delete /var/spool/cyrus nas:\n"
 
 
 @pytest.mark.parametrize("path", ["/etc/cron.d/backup", "/var/spool/cron/crontabs/root"])
@@ -163,5 +163,5 @@ def test_facts_are_serialized_and_optional_for_older_releases():
     on_bob = facts("bob", neighbours={"a.service": CompanionFacts(True, True, ["port 1"])})
     assert node.parse(on_bob.to_json()) == on_bob
     assert finding_for(None, on_bob.neighbours) is None
-    assert "secret" not in facts("bob", neighbours=collect(
+    assert "hunter2" not in facts("bob", neighbours=collect(
         files={"/etc/cron.d/backup": BACKUP})).to_json()

@@ -122,10 +122,6 @@ def _unmount(machine: Machine, held: HeldMount, *, with_others: bool) -> None:
         directory `private`, which the Postfix agent mounts into the queue.
     """
     point = held.mount.mount_point
-    # The helpers of mount(8) would be those of the container.
-    options = ["--internal-only", "--no-canonicalize"]
-    if held.process != "self":
-        options += ["--namespace", held.process]
     with contextlib.suppress(errors.MailhaError):  # the caller checks which mounts remain
         table = mounts.mounts(machine, held.process)
         stack = [mount.identifier for mount in table.chain(point)]
@@ -134,12 +130,7 @@ def _unmount(machine: Machine, held: HeldMount, *, with_others: bool) -> None:
         below = [mount.mount_point for mount in table.below(point)]
         if not with_others and (below or held.mount.identifier != stack[-1]):
             return
-        if below:
-            # Otherwise, unmounting a copy of /dev/pts would unmount the original too.
-            command = ["mount", *options, "--make-rprivate", point]
-            machine.children.run(command, timeout=UNMOUNT_TIMEOUT)
-        for path in [*reversed(below), point]:
-            machine.children.run(["umount", *options, path], timeout=UNMOUNT_TIMEOUT)
+        machine.children.unmount(held.process, point, below[::-1], timeout=UNMOUNT_TIMEOUT)
 
 
 def _holders(

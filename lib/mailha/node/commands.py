@@ -25,6 +25,7 @@ import time
 from typing import Callable, Mapping, NamedTuple, NoReturn, Sequence
 
 from mailha.common import errors
+from mailha.node import namespaces
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                "LC_ALL": "C", "SYSTEMD_BUS_TIMEOUT": "1h"}
@@ -203,6 +204,11 @@ class Children:
                               exit_code=1, errno=int(number))
         raise ChildFailed(f"{name} {describe_exit(code or 0)} without a result", command=[name],
                           exit_code=code)
+
+    def unmount(self, process: str, point: str, below: Sequence[str], *, timeout: float) -> None:
+        """Run namespaces.unmount() in a child. Raises ChildFailed."""
+        self._trace("unmounting", *below, point, "for process", process)
+        self.bounded(lambda: namespaces.unmount(process, point, below), timeout=timeout)
 
     def detach(self, function: Callable[[], None], *, timeout: float) -> None:
         """Run function() in a forked child that outlives this process, until the timeout.
