@@ -204,22 +204,15 @@ def test_mount_copy_in_container_loses_no_mail(mail: Lab) -> None:
     assert is_clean(mail)
 
 
-def test_a_stop_fails_while_a_container_uses_the_disk(mail: Lab) -> None:
-    """With fencing, the node would be powered off. Without it, the administrator must act."""
+def test_container_that_uses_the_disk_does_not_fail_the_stop(mail: Lab) -> None:
     start_mail(mail, "alice")
     mail.execute("alice", [*NAMESPACE, "sh", "-c", "cd /srv/mail && exec sleep infinity"],
                  timeout=90)
     wait_for("the container to use the disk", lambda: mail.execute(
         "alice", ["sh", "-c", "ls -l /proc/*/cwd | grep /srv/mail"], timeout=90,
         check=False).returncode == 0)
-    set_role(mail, "Stopped")
-    wait_for("the failed stop", lambda: any(
-        "/dev/san-kopano is mounted at /srv/mail for process" in failure
-        for failure in failures(mail, "stop")))
-    mail.execute("alice", ["systemctl", "stop", "container"], timeout=90)
-    crm(mail, "crm_resource", "--cleanup", "--resource", "mail")
     stop_mail(mail)
-    assert is_clean(mail)
+    assert not failures(mail, "stop") and is_clean(mail)
 
 
 def test_forgotten_mount_on_standby_is_removed_at_start(mail: Lab) -> None:

@@ -139,6 +139,18 @@ def test_check_reports_a_wrong_value_that_only_the_standby_would_get(attribute):
     assert "parameter policy: 'Strict'" in finding.found
 
 
+def test_check_is_not_green_if_a_rule_gives_the_standby_an_untested_value():
+    by_rule = (
+        '<instance_attributes id="x" score="2"><rule id="r" score="0">'
+        '<expression id="e" attribute="#uname" operation="eq" value="alice"/></rule>'
+        '<nvpair id="p" name="data_dir" value="/srv"/></instance_attributes>'
+    )
+    state = situation(MAIL + primitive("k", "ocf:mailha:kopano", meta=by_rule))
+    state.cib = state.cib.on("bob")
+    [finding] = [found for found in services.find_problems(state) if found.check == "start-unknown"]
+    assert finding.level == "warning" and finding not in refusals(state)
+
+
 def test_check_does_not_take_a_secret_for_a_wrong_value():
     resource = primitive("s", "ocf:mailha:cyrus-storage", policy="lrm://")
     assert refusals(situation(MAIL + resource)) == []

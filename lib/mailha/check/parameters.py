@@ -30,12 +30,32 @@ def find_problems(cib: Cib) -> Iterator[Finding]:
     for node in cib.members():
         for resource in all_resources(cib.on(node.name)):
             name = resource.identifier
-            if resource.provider != "mailha" or resource.type not in _AGENTS or resource.is_stopped:
+            if not _is_checked(resource):
                 continue
             if reasons := _reasons(loading.declaration(resource.type), resource):
                 found = f"'{name}' could not start again: {'; '.join(reasons)}"
                 problems.setdefault(name, refused_start(resource, found))
     yield from problems.values()
+
+
+def find_untested(cib: Cib) -> Iterator[Finding]:
+    """Yield the parameters that the standby would get with another value than the active node."""
+    for resource in all_resources(cib.on("")):
+        if not _is_checked(resource):
+            continue
+        for parameter in loading.declaration(resource.type).parameters:
+            if len(resource.values(parameter.name)) > 1:
+                yield Finding(
+                    catalog.START_UNKNOWN,
+                    WARNING,
+                    f"parameter {parameter.name} of '{resource.identifier}' depends on a rule",
+                    "A value that does not suit its node would show only at a start there.",
+                    "use one value; or test each with a switchover, and use --ignore start-unknown",
+                )
+
+
+def _is_checked(resource: Resource) -> bool:
+    return resource.provider == "mailha" and resource.type in _AGENTS and not resource.is_stopped
 
 
 def refused_start(resource: Resource, found: str) -> Finding:

@@ -45,6 +45,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from maintenance.find_problems(situation)
     wrong_parameters = list(parameters.find_problems(situation.cib))
     yield from wrong_parameters
+    yield from parameters.find_untested(situation.cib)
     yield from _resources(situation, [finding.resource for finding in wrong_parameters])
     yield from _old_configuration(situation)
     yield from _overwritten(situation)

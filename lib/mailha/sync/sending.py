@@ -13,11 +13,13 @@ import signal
 import sys
 import time
 
+from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 from mailha.node.systemd import notify, watchdog_interval
 from mailha.sync import freshness, peers
+from mailha.sync.cluster import delete_attributes
 from mailha.sync.comparing import LEFT_ALONE
 from mailha.sync.control import ControlServer
 from mailha.sync.replica import Replica
@@ -30,6 +32,9 @@ FLUSH_TIMEOUT = 5.0
 
 POLL_INTERVAL = 1.0
 """The interval between checks for changes to the pairing, in seconds."""
+
+RESOURCE_CHECK_INTERVAL, CIB_TIMEOUT = 30.0, 2.0
+"""Seconds between two checks that the cluster still has the resource, and the limit for one."""
 
 
 def main(machine: Machine, resource: str) -> None:
@@ -72,13 +77,21 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         signature = _restart_peer_threads(source, report)
         server = ControlServer(machine.root + source.places.control, report.handlers())
         notify("READY=1")
-        next_keepalive = 0.0
+        next_keepalive, next_resource_check = 0.0, time.monotonic() + RESOURCE_CHECK_INTERVAL
         announced: dict[str, bool] = {}
         while not stopping:
             # Feed systemd's watchdog only when due, not in every pass: each message wakes systemd.
             if time.monotonic() >= next_keepalive:
                 notify("WATCHDOG=1")
                 next_keepalive = time.monotonic() + (watchdog_interval() or 60.0) / 2
+            if time.monotonic() >= next_resource_check:
+                next_resource_check = time.monotonic() + RESOURCE_CHECK_INTERVAL
+                if _is_removed(source):
+                    print("WARNING: exiting, because the cluster no longer has this resource",
+                          file=sys.stderr)
+                    machine.files.remove(source.places.settings)
+                    delete_attributes(machine, resource)
+                    stopping.stop()
             if _pairing_signature(source) != signature:
                 signature = _restart_peer_threads(source, report)
             select.select([source, stopping.reader], [], [], POLL_INTERVAL)
@@ -102,6 +115,16 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         server.close()
     finally:
         lock.release()
+
+
+def _is_removed(source: SyncSource) -> bool:
+    """Return True if no stop will come, so that this node would go on sending as the standby."""
+    if not source.settings.in_cluster:
+        return False
+    try:
+        return cib.find(cib.read(source.machine, CIB_TIMEOUT), source.places.resource) is None
+    except errors.Failed:
+        return False
 
 
 def lacks_changes(replica: Replica) -> bool:
