@@ -30,7 +30,7 @@ def find_problems(cib: Cib) -> Iterator[Finding]:
     for node in cib.members():
         for resource in all_resources(cib.on(node.name)):
             name = resource.identifier
-            if not _is_checked(resource):
+            if not is_checked(resource):
                 continue
             if reasons := _reasons(loading.declaration(resource.type), resource):
                 found = f"'{name}' could not start again: {'; '.join(reasons)}"
@@ -41,7 +41,7 @@ def find_problems(cib: Cib) -> Iterator[Finding]:
 def find_untested(cib: Cib) -> Iterator[Finding]:
     """Yield the parameters that the standby would get with another value than the active node."""
     for resource in all_resources(cib.on("")):
-        if not _is_checked(resource):
+        if not is_checked(resource):
             continue
         for parameter in loading.declaration(resource.type).parameters:
             if len(resource.values(parameter.name)) > 1:
@@ -54,7 +54,8 @@ def find_untested(cib: Cib) -> Iterator[Finding]:
                 )
 
 
-def _is_checked(resource: Resource) -> bool:
+def is_checked(resource: Resource) -> bool:
+    """Return True for an enabled resource of one of mailha's agents."""
     return resource.provider == "mailha" and resource.type in _AGENTS and not resource.is_stopped
 
 

@@ -9,7 +9,7 @@ from typing import Iterator
 from xml.etree.ElementTree import Element
 
 from mailha.agent import next_start
-from mailha.check import maintenance, outages, parameters, releases, watchdog
+from mailha.check import maintenance, outages, parameters, releases, timeouts, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.cluster import update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
@@ -46,6 +46,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     wrong_parameters = list(parameters.find_problems(situation.cib))
     yield from wrong_parameters
     yield from parameters.find_untested(situation.cib)
+    yield from timeouts.find_problems(situation.cib, situation.status)
     yield from _resources(situation, [finding.resource for finding in wrong_parameters])
     yield from _old_configuration(situation)
     yield from _overwritten(situation)

@@ -310,6 +310,16 @@ class Resource:
         return [operation for layer in self._layers for section in self._cib.children(
             layer, "operations") for operation in self._cib.children(section, "op")]
 
+    def timeouts(self, action: str) -> frozenset[str | None]:
+        """Return all values that the timeout of an action can have, None for "not set"."""
+        operations = [element for element in self.operations() if element.get("name") == action]
+        written = [frozenset([element.get("timeout")]) for element in operations]
+        sets = [element for element in map(self._cib.resolved, self._cib.section("op_defaults"))
+                if element is not None]
+        return join_layers([*written,
+                            self._possible_values(operations, "meta_attributes", "timeout"),
+                            possible_values(self._cib, sets, "timeout", agent=self._kind)])
+
     def instance(self, name: str) -> str:
         """Return OCF_RESOURCE_INSTANCE for a name of this resource, with or without ":N".
 

@@ -229,6 +229,17 @@ class Status:
                        if event.get("status") == "success"
                        and event.get("action") in ("off", "reboot")}
 
+    def duration(self, resource: str, action: str) -> float:
+        """Return the seconds of the longest successful action in the history; 0 if it has none."""
+        times = [0.0]
+        for history in self._root.findall("node_history/node/resource_history"):
+            for operation in history if history.get("id") == resource else ():
+                milliseconds = operation.get("exec-time", "").removesuffix("ms")
+                if (operation.get("task"), operation.get("rc")) == (action, "0") \
+                        and milliseconds.isdigit():
+                    times.append(int(milliseconds) / 1000)
+        return max(times)
+
     def is_active_on(self, resource: str, node: str) -> bool:
         """Return True if a resource is active on a node. Node names are case-insensitive."""
         return node.lower() in map(str.lower, self.places.get(resource, ()))

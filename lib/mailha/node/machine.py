@@ -33,9 +33,9 @@ class Machine:
         self.clock = Clock()
         self.processes = Processes(self.root)
         self.cgroups = Cgroups(self.root)
-        self.systemd = Systemd(self.root)
-        self.sockets = Sockets(self.root)
         self.children = Children()
+        self.systemd = Systemd(self.root, children=self.children)
+        self.sockets = Sockets(self.root)
         self.files = Files(self.root)
 
 

@@ -102,7 +102,9 @@ class Systemd:
     systemd refuses the request.
     """
 
-    def __init__(self, root: str = "", timeout: float = DEFAULT_TIMEOUT) -> None:
+    def __init__(self, root: str = "", timeout: float = DEFAULT_TIMEOUT,
+                 children: Children | None = None) -> None:
+        self._children = children or Children()
         self._runtime_directory = root + "/run/systemd/system"
         self.timeout = timeout
 
@@ -231,7 +233,7 @@ class Systemd:
         attempt = 0
         while True:
             try:
-                return Children().run(
+                return self._children.run(
                     ["systemctl", "--no-pager", "--no-ask-password", *arguments],
                     timeout=max(0.1, deadline - time.monotonic())
                 ).stdout.decode("utf-8", "backslashreplace")
