@@ -114,6 +114,21 @@ def test_single_server_overwrites_no_queued_message(sh):
     assert queued.read_text() == "first" and incomplete.exists()
 
 
+def test_mount_of_the_single_server_hides_no_submitted_message(sh):
+    sh.write("disk/maildrop/A")
+    sh.write("local/maildrop/B").chmod(0o700)
+    assert sh.run(single.FUNCTIONS + "queue disk local") == 0
+    assert sorted(os.listdir(sh.top / "disk/maildrop")) == ["A", "B"]
+    assert sh.calls == ["mount --rbind disk local", "postsuper maildrop"]
+
+
+@pytest.mark.parametrize("is_mounted", [False, True])
+def test_single_server_mounts_its_disk_once(sh, is_mounted):
+    sh.program("findmnt", f"exit {int(not is_mounted)}")
+    assert sh.run(single.FUNCTIONS + "disk bin /srv/mail ext4 noatime") == 0
+    assert ("mount -t ext4 -o noatime bin /srv/mail" in sh.calls) != is_mounted
+
+
 @pytest.mark.parametrize(
     "files, verbs", [("", []), ("plan", ["stop", "start"]), ("plan committed", ["start"])]
 )

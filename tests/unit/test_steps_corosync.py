@@ -87,7 +87,7 @@ def test_the_example_has_the_timeouts_of_setup():
 
 
 @pytest.mark.parametrize("old, new", [
-    ("transport: knet", "transport: udpu"),
+    ("transport: knet", "transport: udpu"), ("transport: knet", "join: 1000"),
     ("transport: knet", "interface {\nlinknumber: 0\nknet_pong_count: 5\n}"),
     ("nodelist {", "nodelist {\nnode {\nring0_addr: 192.0.2.13\n}")])
 def test_short_consensus_is_refused_for_unmeasured_setups(old, new):
