@@ -12,10 +12,15 @@ import time
 from pathlib import Path
 from typing import Iterable, Iterator, List, Optional, Sequence
 
-from chaos import faults
-from chaos.faults import Strike
+from chaos import faults, strikes
+from chaos.act_rounds import ActRound
+from chaos.example_pair import ExamplePair
+from chaos.examples import EXAMPLES
 from chaos.laboratory import TROUBLE, Laboratory
 from chaos.rounds import Round
+from chaos.setup_pair import SetupPair
+from chaos.sites import SITES
+from chaos.strikes import Strike
 from twonode import evidence
 
 
@@ -23,28 +28,30 @@ def parser() -> argparse.ArgumentParser:
     """Return the parser of the command line."""
     top = argparse.ArgumentParser(
         prog="tests/run chaos", description="Inject random faults while mail is delivered.")
-    top.add_argument("product", nargs="?", choices=sorted(faults.SERVICES),
-                     help="the mail server (default: all, one after the other)")
+    top.add_argument("product", nargs="?", choices=[*sorted(SITES), *EXAMPLES],
+                     help="a mail server for mailha setup, or an example with an administrator's "
+                          "acts (default: the mail servers, one after the other)")
     top.add_argument("--minutes", type=float, default=60.0, metavar="N",
                      help="start no round after this time, in total (default: %(default)g)")
     top.add_argument("--seed", type=int, metavar="S",
                      help="repeat the faults of the run that printed this seed")
     top.add_argument("--only", metavar="FAULT[:NODE][+FAULT[:NODE]@SECONDS]", action="append",
                      default=[], help="run one round with these faults; may be repeated")
-    top.add_argument("--list", action="store_true", help="list the faults")
+    top.add_argument("--list", action="store_true", help="list the faults and acts")
+    top.add_argument("--keep-logs", action="store_true", help="also for a round that passes")
     return top
 
 
 def main(arguments: Optional[Sequence[str]] = None) -> int:
     """Run the rounds, and return the exit code."""
     options = parser().parse_args(arguments)
-    products = [options.product] if options.product else sorted(faults.SERVICES)
+    products = [options.product] if options.product else sorted(SITES)
     if options.list:
         for product in products:
             print("\n".join(describe(product)))
         return 0
     try:
-        only = {product: [faults.parse(text, product) for text in options.only]
+        only = {product: [strikes.parse(text, product) for text in options.only]
                 for product in products}
     except ValueError as error:
         parser().error(str(error))
@@ -57,7 +64,8 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     try:
         for product in products:
             ends = time.monotonic() + 60 * options.minutes / len(products)
-            for passed in run_rounds(product, only[product] or drawn(product, seed), ends):
+            wanted = only[product] or drawn(product, seed)
+            for passed in run_rounds(product, wanted, ends, options.keep_logs):
                 results.append(passed)
     except KeyboardInterrupt:
         print("interrupted", flush=True)
@@ -67,37 +75,39 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
 
 def drawn(product: str, seed: int) -> Iterator[Sequence[Strike]]:
     """Yield the faults of one round after the other, without end."""
-    return (faults.draw(product, seed, number) for number in itertools.count())
+    return (strikes.draw(product, seed, number) for number in itertools.count())
 
 
-def run_rounds(product: str, wanted: Iterable[Sequence[Strike]], ends: float) -> Iterator[bool]:
+def run_rounds(product: str, wanted: Iterable[Sequence[Strike]], ends: float,
+               keep_logs: bool) -> Iterator[bool]:
     """Run rounds with these faults, and yield True for each round that passed.
 
     ends: no round starts after this time.monotonic().
     """
     laboratory: Optional[Laboratory] = None
     try:
-        for number, strikes in enumerate(wanted):
+        for number, round_strikes in enumerate(wanted):
             if number and time.monotonic() > ends:
                 break
             is_new = laboratory is None
-            laboratory = laboratory or Laboratory(product)
-            current = Round(strikes)
+            laboratory = laboratory or new_pair(product)
+            current = (ActRound(laboratory, round_strikes) if isinstance(laboratory, ExamplePair)
+                       else Round(laboratory, product, round_strikes))
             logs = evidence.PLACE / f"chaos-{product}-{time.strftime('%m%d-%H%M%S')}"
             try:
                 if is_new:
-                    print(f"{product}: mailha setup in the lab {laboratory.lab.name}", flush=True)
+                    print(f"{product}: making the lab {laboratory.lab.name}", flush=True)
                     laboratory.set_up()
                     laboratory.send_home()
-                current.run(laboratory, product, logs)
-                if current.findings:
-                    current.keep(laboratory, logs)
+                current.run(logs)
+                if current.findings or keep_logs:
+                    current.keep(logs)
                 if not current.beyond_repair:
                     laboratory.send_home()
             except TROUBLE as error:
                 current.findings.append(f"{type(error).__name__}: {error}")
                 current.beyond_repair = True
-                current.keep(laboratory, logs)
+                current.keep(logs)
             print("\n".join(report(product, current, logs)), flush=True)
             yield not current.findings
             if current.beyond_repair:
@@ -108,12 +118,18 @@ def run_rounds(product: str, wanted: Iterable[Sequence[Strike]], ends: float) ->
             laboratory.down()
 
 
+def new_pair(product: str) -> Laboratory:
+    """Return the pair of an example, or of a product's site."""
+    return ExamplePair(EXAMPLES[product]) if product in EXAMPLES else SetupPair(SITES[product])
+
+
 def report(product: str, current: Round, logs: Path) -> List[str]:
     """Return the result of a round as lines of text."""
     faults = "+".join(map(str, current.strikes))
     lines = [f"{time.strftime('%H:%M:%S')}  {'FAILED' if current.findings else 'passed'}  "
              f"{faults}: {current.silence:.0f} s without mail, "
              f"recovered after {current.took:.0f} s"]
+    lines[0] += "".join(f"; {remark}" for remark in current.remarks)
     if current.asked:
         lines[0] += f"; the status was asked {current.asked} times during the outage"
     if current.findings:
@@ -127,10 +143,17 @@ def describe(product: str) -> List[str]:
     """Return the faults of a product as lines of text."""
     lines = [f"{product}:", "  FAULT                        seconds without mail; may be fenced; "
              "what happens: the node ..."]
-    for name, fault in sorted(faults.of(product).items()):
+    for name, fault in sorted(strikes.faults_of(product).items()):
         away = "until healed" if fault.away == faults.UNTIL_HEALED else f"{fault.away:.0f}"
         fenced = "fenced" if fault.fenced else ""
         lines.append(f"  {name:<28} {away:>12}  {fenced:<6}  {fault.text}")
+    if product in EXAMPLES:
+        lines += [f"  {strikes.FAILOVER:<50} loses power if mailha check is green",
+                  "  ACT                          its nodes; harmless or may be fenced; "
+                  "the administrator on the node ..."]
+        for name, act in EXAMPLES[product].acts.items():
+            effect = "harmless" if act.harmless else "fenced" if act.fenced else ""
+            lines.append(f"  {name:<24} {' '.join(act.roles):>14}  {effect:<8}  {act.text}")
     return lines
 
 

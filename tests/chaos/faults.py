@@ -8,13 +8,11 @@ group may have moved. It must be harmless on a node without the fault.
 from __future__ import annotations
 
 import math
-import random
-import re
 import signal
 from typing import Dict, List, NamedTuple, Tuple, Union
 
 from chaos import harm, recipients, scarcity
-from chaos.harm import NODES, Harm
+from chaos.harm import Harm
 from chaos.judge import GREEN_FOR
 from twonode.lab import Lab
 
@@ -59,22 +57,12 @@ class Fault(NamedTuple):
     finish: str = ""
 
 
-class Strike(NamedTuple):
-    """A fault that hits a node, some seconds after the beginning of the round."""
-
-    name: str
-    node: str
-    after: float = 0.0
-
-    def __str__(self) -> str:
-        return f"{self.name}:{self.node}" + (f"@{self.after:g}" if self.after else "")
-
-
 # NODE and OTHER are the names of the nodes. TESTER, LOGIN and PASSWORD belong to the test mailbox.
 # DISK is the mount point of the mail disk.
 PREAMBLE = r"""
-DISK=/var/lib/mailha-disk
-group() { cibadmin --query --xpath //group | sed -n 's/^ *<group id="\([^"]*\)".*/\1/p'; }
+group() {
+    cibadmin --query --xpath //group | sed -n 's/^ *<group id="\([^"]*\)".*/\1/p' | tail -n 1
+}
 mail_is_here() { grep -q " $DISK " /proc/mounts || exit 3; }
 move() { mail_is_here; crm_resource --move --resource "$(group)" --node "$OTHER"; }
 restart() {
@@ -511,43 +499,3 @@ def of(product: str) -> Dict[str, Fault]:
                                          f"signal STOP {database}", f"signal CONT {database}", 15,
                                          UNTIL_HEALED)
     return faults
-
-
-def parse(text: str, product: str) -> List[Strike]:
-    """Parse FAULT[:NODE][@SECONDS][+...]. The default node is bob.
-
-    Raises ValueError for an unknown fault or node.
-    """
-    strikes = []
-    for part in text.split("+"):
-        match = re.fullmatch(r"([a-z0-9-]+)(?::(\w+))?(?:@(\d+(?:\.\d+)?))?", part)
-        if not match or match[1] not in of(product):
-            raise ValueError(f"{product} has no fault {part!r}; --list shows them")
-        if match[2] not in (None, *NODES):
-            raise ValueError(f"unknown node {match[2]}; the nodes are {' and '.join(NODES)}")
-        strikes.append(Strike(match[1], match[2] or NODES[1], float(match[3] or 0)))
-    return strikes
-
-
-def draw(product: str, seed: int, number: int) -> List[Strike]:
-    """Return the strikes of a round. The same seed gives the same strikes.
-
-    The rounds take turns: one fault, a task with a fault, two faults. Single faults and tasks come
-    from shuffled lists, so that each occurs once before any occurs twice.
-    """
-    names = sorted(of(product))
-    generator = random.Random(f"{seed} {number}")
-    turn, kind = divmod(number, 3)
-    if kind == 0:
-        return [Strike(_deal(names, seed, turn), generator.choice(NODES))]
-    first = _deal(sorted(tasks_of(product)), seed, turn) if kind == 1 else generator.choice(names)
-    names.remove(first)
-    return [Strike(first, generator.choice(NODES)),
-            Strike(generator.choice(names), generator.choice(NODES),
-                   round(generator.uniform(0, 20), 1))]
-
-
-def _deal(names: List[str], seed: int, turn: int) -> str:
-    """Return the next name from a list that is shuffled again whenever it is used up."""
-    deal, place = divmod(turn, len(names))
-    return random.Random(f"{seed} cards {deal}").sample(names, len(names))[place]

@@ -1,35 +1,29 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A pair that `mailha setup` has made, with continuous mail delivery."""
+"""A pair with continuous mail delivery and its observers, however it was made."""
 
 from __future__ import annotations
 
+import abc
 import contextlib
 import re
 import subprocess
 import threading
 import time
-from typing import Callable, List, Set, Tuple
+from typing import Callable, Dict, List, NamedTuple, Set, Tuple, Type
 from xml.etree import ElementTree
 
-from bare_machines import ADDRESS, set_up_unattended
+from bare_machines import ADDRESS
 from chaos.harm import NODES, wake
 from chaos.judge import Spell
 from chaos.observers import FlowWatch, Witness
 from chaos.recipients import RecipientWatch
-from chaos.sites import SITES
 from failover import mailboxes, record
+from failover.cluster import NotInTime
 from failover.guardian import Guardian
 from failover.mail import MailSender, Smtp
 from failover.product import once_delivered
-from journeys import repeat_until_success
 from mirrored import query
-from twonode.lab import LabError, members
-
-MESSAGES_PER_SECOND = 1.0
-"""Each round reads all messages since the start."""
-
-CALM = 10.0
-"""Seconds for which the cluster must be healthy without a break."""
+from twonode.lab import Lab, LabError, members
 
 SILENCE = 5.0
 """The address counts as down after this many seconds without an acknowledgement."""
@@ -37,56 +31,74 @@ SILENCE = 5.0
 DELIVERY = 20.0
 """Mail counts as stuck after this many seconds without a new message in the mailbox."""
 
-QUEUE_LIMIT = 420.0
-"""Seconds for Postfix to deliver what it has deferred. It retries after five minutes."""
-
 REPAIRED_WITHIN = 240.0
 
 HOME = "bob"
-"""The active node at the beginning of each round."""
+"""The node that is active first."""
 
-# A cleanup during a resource's first monitor would make the transition wait for two minutes.
-TIDY_UP = """
-cibadmin --delete-all --force --xpath '//rsc_location[starts-with(@id, "cli-")]'
-crm_resource --wait --timeout 60s
-crm_resource --cleanup
-stonith_admin --cleanup --history '*'
-"""
-
-TROUBLE = (LabError, AssertionError, subprocess.SubprocessError)
+TROUBLE = (LabError, AssertionError, subprocess.SubprocessError, NotInTime)
 
 
-class Laboratory:
-    """The pair of a product's site, with mail to its floating address."""
+class Account(NamedTuple):
+    """A user of the mail server."""
 
-    def __init__(self, product: str) -> None:
-        """Create the single server and the empty second machine."""
-        self.site = SITES[product]
-        self._cleanups = contextlib.ExitStack()
-        self.lab = self._cleanups.enter_context(self.site.single_server())
-        self._guardian = Guardian(self.lab.name)
-        self.sender = MailSender(self._port(25), [self.site.user.address], MESSAGES_PER_SECOND,
-                                 protocol=Smtp)
-        self.flow = FlowWatch(self.lab, lambda: mailboxes.log_in(
-            self._port(143), self.site.user.login, self.site.user.password, SILENCE))
-        self.recipients = RecipientWatch(self.lab, self._port(25), self.site.user.address)
-        self._witnesses = [Witness(self.lab, node) for node in NODES]
+    address: str
+    login: str
+    password: str
+
+
+class Laboratory(abc.ABC):
+    """A pair, with mail to its floating address.
+
+    well_within: seconds from the last healing until the cluster must have recovered without help.
+    calm: seconds for which the cluster must be healthy without a break.
+    queue_limit: seconds for Postfix to deliver what it has deferred.
+    """
+
+    well_within: float
+    calm: float
+    queue_limit: float
+
+    def __init__(self, lab: Lab, cleanups: contextlib.ExitStack, user: Account,
+                 intake: Tuple[int, Type[Smtp]], per_second: float) -> None:
+        """Prepare the sender and the observers.
+
+        cleanups: removes the lab. intake: the port and the protocol by which mail arrives.
+        """
+        self.lab = lab
+        self._cleanups = cleanups
+        self._user = user
+        self._guardian = Guardian(lab.name)
+        port, protocol = intake
+        self.sender = MailSender(self._port(port), [user.address], per_second, protocol=protocol)
+        self.flow = FlowWatch(lab, lambda: mailboxes.log_in(
+            self._port(143), user.login, user.password, SILENCE))
+        self.recipients = RecipientWatch(lab, lambda: protocol(self._port(port)), user.address)
+        self._witnesses = [Witness(lab, node) for node in NODES]
+        self._observers = [self.flow, self.recipients, *self._witnesses]
         self._lost: Set[str] = set()
+
+    @abc.abstractmethod
+    def _make_cluster(self) -> None:
+        """Make the cluster. Raises one of TROUBLE."""
+
+    @abc.abstractmethod
+    def environment(self, node: str) -> Dict[str, str]:
+        """Return the variables for the scripts that run on a node."""
+
+    @abc.abstractmethod
+    def send_home(self) -> None:
+        """Make the next round independent of the earlier ones. Raises one of TROUBLE."""
 
     def _port(self, number: int) -> mailboxes.Connect:
         return lambda timeout: self.lab.connect(ADDRESS, number, timeout)
 
     def set_up(self) -> None:
-        """Run `mailha setup`, and start the sender and the observers. Raises one of TROUBLE."""
-        tester = self.site.tester
-        with contextlib.redirect_stdout(None):
-            result = set_up_unattended(self.lab, f"test-mailbox: {tester.address}",
-                                       f"test-user: {tester.login}",
-                                       f"test-password: {tester.password}")
-        assert result.returncode == 0, f"setup has failed: {result.stderr}"
+        """Make the cluster, and start the sender and the observers. Raises one of TROUBLE."""
+        self._make_cluster()
         threading.Thread(target=self._wake, name="waker", daemon=True).start()
         self.flow.arrived = time.time()
-        for thread in (self.sender, self.flow, self.recipients, *self._witnesses):
+        for thread in (self.sender, *self._observers):
             thread.start()
 
     def _wake(self) -> None:
@@ -97,7 +109,7 @@ class Laboratory:
 
     def down(self) -> None:
         """Stop the sender and the observers, and remove the lab."""
-        for observer in (self.flow, self.recipients, *self._witnesses):
+        for observer in self._observers:
             observer.dismissed = True
         if self.sender.is_alive():
             self.sender.finish(0)
@@ -122,8 +134,13 @@ class Laboratory:
         """Return True if the address has accepted a message in the last seconds."""
         return bool(self.sender.acknowledged_since(time.time() - SILENCE))
 
+    def has_delivered_since(self, when: float) -> bool:
+        """Return True if a message was accepted after a moment, and the user then saw a new one."""
+        receipts = self.sender.acknowledged_since(when)
+        return bool(receipts) and self.flow.arrived > receipts[0].when
+
     def wait_until_well(self, within: float) -> str:
-        """Return "" once the cluster has been healthy for CALM, or the problem at the timeout."""
+        """Return "" once the cluster stays healthy, or the problem at the timeout."""
         limit, well_since = time.monotonic() + within, 0.0
         while True:
             trouble = self.trouble()
@@ -133,7 +150,7 @@ class Laboratory:
                     return trouble
             else:
                 well_since = well_since or time.monotonic()
-                if time.monotonic() - well_since >= CALM:
+                if time.monotonic() - well_since >= self.calm:
                     return ""
             time.sleep(1)
 
@@ -168,10 +185,10 @@ class Laboratory:
         wanted = {receipt.message_id for receipt in list(self.sender.receipts)} - self._lost
         for node in NODES:
             query(self.lab, node, "mailha here && postqueue -f")
-        user = self.site.user
+        user = self._user
         readable = once_delivered(
             lambda: mailboxes.by_imap(self._port(143), [(user.login, user.password)]), wanted,
-            QUEUE_LIMIT, say)
+            self.queue_limit, say)
         self._lost |= wanted - readable
         return wanted - readable
 
@@ -187,7 +204,7 @@ class Laboratory:
                 self.lab.heal(node, "management")
                 self.lab.poweron(node)
             action()
-            if not self.wait_until_well(REPAIRED_WITHIN):
+            if not self.wait_until_well(min(REPAIRED_WITHIN, self.well_within)):
                 return what
         return ""
 
@@ -198,13 +215,3 @@ class Laboratory:
     def _reset(self) -> None:
         for node in NODES:
             self.lab.reset(node)
-
-    def send_home(self) -> None:
-        """Clean up all failures and constraints, and make HOME the active node of a green pair.
-
-        This makes a round independent of the earlier ones. Raises one of TROUBLE.
-        """
-        self.lab.execute(HOME, ["sh", "-c", TIDY_UP], timeout=300, check=False)
-        with contextlib.redirect_stdout(None):
-            repeat_until_success(self.lab, HOME, "status", "--probe")
-            repeat_until_success(self.lab, HOME, "switchover", HOME, "--yes")

@@ -1,23 +1,28 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Threads that watch the pair: who holds disks and addresses, and whether mail arrives."""
+"""Threads that watch who has the disks, addresses and services, and whether mail arrives."""
 
 from __future__ import annotations
 
+import collections
+import contextlib
 import imaplib
 import json
+import os
+import re
 import subprocess
 import threading
 import time
-from typing import Callable, Dict, List
+from pathlib import Path
+from typing import Callable, Dict, List, Set, Tuple
 
-from chaos.harm import NODES
+from chaos.harm import NODES, group_of
 from chaos.judge import GREEN_FOR, Green, Spell
 from twonode.lab import Lab, LabError
 
 BOOTED = time.time() - time.monotonic()
 """When the monotonic clock began. The nodes share it with us, whatever their time of day is."""
 
-COUNT_INTERVAL, STATUS_INTERVAL = 3.0, 10.0
+COUNT_INTERVAL, STATUS_INTERVAL, SERVICE_INTERVAL = 3.0, 10.0, 0.5
 
 # Prints several times a second: the start and end of the scan, the shared disks that are mounted
 # read-write in any mount namespace, and the local addresses.
@@ -79,6 +84,54 @@ class Witness(threading.Thread):
                 if not spell.until:
                     self.spells.append(spell)
                 spell.until = before
+
+
+class ServiceWatch(threading.Thread):
+    """Records the services of both nodes, from the host's view of their cgroups.
+
+    pattern: matches the names of the units, without instance and type, and of the programs.
+    spells: in order; append-only. A spell ends when none of its processes is left.
+    """
+
+    def __init__(self, lab: Lab, pattern: str) -> None:
+        super().__init__(name="service watch", daemon=True)
+        self.spells: List[Spell] = []
+        self.dismissed = False
+        self._groups = {node: group_of(lab, node) for node in NODES}
+        self._pattern = re.compile(pattern)
+
+    def run(self) -> None:
+        """Look until the thread is dismissed."""
+        known: Dict[Tuple[str, str], Tuple[Spell, Set[str]]] = {}
+        while not self.dismissed:
+            for node in NODES:
+                before = time.time()
+                for name, processes in self._scan(node).items():
+                    spell, earlier = known.get((node, name), (None, set()))
+                    if spell is None or not processes & earlier:
+                        spell = Spell(node, name, time.time())
+                        self.spells.append(spell)
+                    spell.until = before
+                    known[node, name] = spell, processes
+            time.sleep(SERVICE_INTERVAL)
+
+    def _scan(self, node: str) -> Dict[str, Set[str]]:
+        """Return the processes of each service that runs on a node."""
+        services = collections.defaultdict(set)
+        for directory, _, _ in os.walk(self._groups[node]):
+            unit = re.split(r"[@.]", os.path.basename(directory))[0]
+            for process in _words(f"{directory}/cgroup.procs"):
+                names = [unit, *_words(f"/proc/{process}/comm")]
+                for name in filter(self._pattern.fullmatch, names):
+                    services[name].add(process)
+        return services
+
+
+def _words(path: str) -> List[str]:
+    """Return the words of a file; none if its process or cgroup has gone."""
+    with contextlib.suppress(OSError):
+        return Path(path).read_text(errors="replace").split()
+    return []
 
 
 class FlowWatch(threading.Thread):

@@ -8,10 +8,11 @@ import contextlib
 import subprocess
 import threading
 import time
+from typing import Callable
 
 from chaos.harm import NODES, other
 from chaos.judge import Rejection
-from failover.mail import SENDER, Connect, Smtp
+from failover.mail import SENDER, Smtp
 from mirrored import query
 from twonode.lab import Lab, LabError
 
@@ -44,12 +45,12 @@ class RecipientWatch(threading.Thread):
     rejections: the permanent errors that came while no node reported old files; append-only.
     """
 
-    def __init__(self, lab: Lab, connect: Connect, user: str) -> None:
+    def __init__(self, lab: Lab, open_session: Callable[[], Smtp], user: str) -> None:
         super().__init__(name="recipient watch", daemon=True)
         self.rejections: list[Rejection] = []
         self.dismissed = False
         self._lab = lab
-        self._connect = connect
+        self._open_session = open_session
         self._user = user
         ADDED.pop(lab.name, None)
 
@@ -65,7 +66,7 @@ class RecipientWatch(threading.Thread):
     def _ask(self) -> Rejection | None:
         domain = self._user.partition("@")[2]
         added = [f"{name}@{domain}" for name in ADDED[self._lab.name]]
-        with contextlib.closing(Smtp(self._connect)) as server:
+        with contextlib.closing(self._open_session()) as server:
             server.ehlo_or_helo_if_needed()
             if server.mail(SENDER)[0] != 250:
                 return None

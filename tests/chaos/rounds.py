@@ -4,28 +4,22 @@
 from __future__ import annotations
 
 import concurrent.futures
-import functools
 import subprocess
 import time
 from pathlib import Path
-from typing import List, Sequence, Union
+from typing import Dict, List, Sequence, Tuple, Union
 
 from chaos import faults
-from chaos.faults import Fault, Strike
+from chaos.faults import Fault
 from chaos.harm import NODES, Harm, other
 from chaos.judge import Seen, active_twice, judge
 from chaos.laboratory import HOME, SILENCE, Laboratory
+from chaos.strikes import Strike
 from failover import record, timeline
 from failover.mail import Receipt
 from failover.product import CannotLook
 from twonode import evidence
 from twonode.lab import LabError
-
-WELL_WITHIN = 720.0
-"""Seconds from the last healing until the cluster must have recovered without help.
-
-Two faults may ban a resource from both nodes, and setup expires a failure after ten minutes.
-"""
 
 SCRIPT_TAKES = 900.0
 """Seconds. A task may have to wait for the recovery from the other fault of its round."""
@@ -37,10 +31,14 @@ class Round:
     findings: the violated invariants. silence: the longest mail outage, in seconds.
     took: seconds until the recovery. beyond_repair: the next round needs a new lab.
     asked: how often `mailha status` was asked, because no mail had arrived for long.
+    remarks: what else the report says about the round.
     """
 
-    def __init__(self, strikes: Sequence[Strike]) -> None:
+    def __init__(self, laboratory: Laboratory, product: str, strikes: Sequence[Strike]) -> None:
         """Prepare a round with one fault or several."""
+        self._laboratory = laboratory
+        self._product = product
+        self.remarks: List[str] = []
         self.strikes = strikes
         self.findings: List[str] = []
         self.silence = self.took = 0.0
@@ -50,48 +48,59 @@ class Round:
         self._notes: List[str] = []     # each action, with its time and output
         self._kept = False
 
-    def run(self, laboratory: Laboratory, product: str, logs: Path) -> None:
+    def run(self, logs: Path) -> None:
         """Run the round, and repair the cluster if necessary. Raises one of laboratory.TROUBLE.
 
         logs: the directory for the logs of the nodes, which are saved before a repair.
         """
-        kinds = [faults.of(product)[strike.name] for strike in self.strikes]
+        laboratory = self._laboratory
         self._began, asked_before = time.time(), laboratory.flow.asked
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            list(pool.map(functools.partial(self._strike, laboratory), kinds, self.strikes))
-        if len(kinds) > 1:
-            for node in NODES:      # if both nodes are off, neither can power the other on
-                laboratory.lab.poweron(node)
-        for kind in kinds:
-            if kind.finish:
-                self._finish(laboratory, kind.finish)
-        seen = Seen(self._began, trouble=laboratory.wait_until_well(WELL_WITHIN),
-                    away=kinds[0].away if len(kinds) == 1 else faults.UNTIL_HEALED,
-                    may_fence=any(kind.fenced for kind in kinds))
+        seen = self._play()
+        seen.trouble = laboratory.wait_until_well(laboratory.well_within)
         self.took = time.time() - self._began
         self.silence = seen.silence = _silence(laboratory.sender.receipts, self._began, time.time())
         if seen.trouble:
-            self.keep(laboratory, logs)
+            self.keep(logs)
             remedy = laboratory.repair()
             self._note(f"repaired by {remedy or 'nothing'}")
             self.beyond_repair = not remedy
+        self._observe(seen)
+        self.asked = laboratory.flow.asked - asked_before
+        self.findings += judge(seen)
+        # A disk that two nodes have written to would spoil all further rounds.
+        self.beyond_repair |= any(active_twice(seen.spells, self._began))
+
+    def _play(self) -> Seen:
+        """Inject the faults, and heal them. Return what they may cause."""
+        kinds = [faults.of(self._product)[strike.name] for strike in self.strikes]
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            list(pool.map(self._strike, kinds, self.strikes))
+        if len(kinds) > 1:
+            for node in NODES:      # if both nodes are off, neither can power the other on
+                self._laboratory.lab.poweron(node)
+        for kind in kinds:
+            if kind.finish:
+                self._finish(kind.finish)
+        return Seen(self._began, away=kinds[0].away if len(kinds) == 1 else faults.UNTIL_HEALED,
+                    may_fence=set(NODES) if any(kind.fenced for kind in kinds) else set())
+
+    def _observe(self, seen: Seen) -> None:
+        """Add what the observers and the logs have recorded."""
+        laboratory = self._laboratory
         try:
             seen.lost = laboratory.lost(self._note)
         except CannotLook as error:
             seen.unread = str(error)
         seen.spells = laboratory.spells()
-        self.asked = laboratory.flow.asked - asked_before
         seen.greens = laboratory.flow.greens
         seen.rejections = laboratory.recipients.rejections
         seen.fencings = laboratory.fencings(self._began)
         seen.chassis = laboratory.lab.chassis_log()
         seen.tracebacks = laboratory.tracebacks(self._began)
-        self.findings += judge(seen)
-        # A disk that two nodes have written to would spoil all further rounds.
-        self.beyond_repair |= any(active_twice(seen.spells, self._began))
 
-    def keep(self, laboratory: Laboratory, logs: Path) -> None:
+    def keep(self, logs: Path) -> None:
         """Save the actions and events. The first call also saves the logs of the nodes."""
+        laboratory = self._laboratory
         if not self._kept:
             evidence.save(laboratory.lab, logs)
             self._kept = True
@@ -104,50 +113,49 @@ class Round:
     def _note(self, text: str) -> None:
         self._notes.append(f"{time.time() - self._began:6.1f} s  {text}")
 
-    def _strike(self, laboratory: Laboratory, fault: Fault, strike: Strike) -> None:
-        """Inject a fault, and heal it."""
+    def _strike(self, fault: Fault, strike: Strike) -> str:
+        """Inject a fault, and heal it. Return the node that it has hit."""
         time.sleep(strike.after)
         node, alone = strike.node, len(self.strikes) == 1
-        code = self._do(laboratory, fault.hurt, node)
+        code = self._do(fault.hurt, node)
         if code == faults.NOTHING_HERE:
             node = other(node)
-            code = self._do(laboratory, fault.hurt, node)
+            code = self._do(fault.hurt, node)
         if code == faults.SESSION_ENDED and alone:
             self.findings.append("a user's session was ended, although the server was only full")
         elif code > 0 and alone:
             self.findings.append(f"{strike.name} had no effect: its script exited with {code}")
         if not fault.heal:
-            return
+            return node
         limit = time.time() + fault.away + SILENCE
         time.sleep(fault.lasts)
         if alone and fault.away != faults.UNTIL_HEALED:
-            while not laboratory.mail_flows() and time.time() < limit:
+            while not self._laboratory.mail_flows() and time.time() < limit:
                 time.sleep(0.5)
         # A group may have moved, but a cable has not.
         for target in (node,) if callable(fault.heal) else NODES:
-            self._do(laboratory, fault.heal, target, struck=node)
+            self._do(fault.heal, target, struck=node)
+        return node
 
-    def _finish(self, laboratory: Laboratory, command: str) -> None:
+    def _finish(self, command: str) -> None:
         """Repeat a task until it succeeds, as its administrator does when both nodes are back."""
-        limit = time.time() + WELL_WITHIN
+        limit = time.time() + self._laboratory.well_within
         while time.time() < limit:
-            are_back = laboratory.lab.online(HOME) == set(NODES)
-            if are_back and self._do(laboratory, command, HOME) == 0:
+            are_back = self._laboratory.lab.online(HOME) == set(NODES)
+            if are_back and self._do(command, HOME) == 0:
                 return
             time.sleep(10)
         self.findings.append(f"'{command}' does not finish the task")
 
-    def _do(self, laboratory: Laboratory, harm: Union[str, Harm], node: str,
-            struck: str = "") -> int:
+    def _do(self, harm: Union[str, Harm], node: str, struck: str = "") -> int:
         """Call a function, or run a script on a node. Return the exit code, negative if it died.
 
         struck: the node with the fault, if that is not `node`.
         """
-        lab, tester = laboratory.lab, laboratory.site.tester
         if callable(harm):
             self._note(f"{node}: {harm}")
             try:
-                harm(lab, node)
+                harm(self._laboratory.lab, node)
             except (LabError, subprocess.SubprocessError) as error:
                 if len(self.strikes) == 1:
                     raise
@@ -155,18 +163,22 @@ class Round:
                 return -1
             return 0
         struck = struck or node
+        variables = {**self._laboratory.environment(node), "NODE": struck, "OTHER": other(struck)}
+        return self._script(node, faults.PREAMBLE, harm, variables)[0]
+
+    def _script(self, node: str, preamble: str, script: str,
+                variables: Dict[str, str]) -> Tuple[int, str]:
+        """Run a script on a node. Return the exit code, negative if it died, and stdout."""
         try:
-            result = lab.execute(node, ["/bin/sh", "-c", faults.PREAMBLE + harm], check=False,
-                                 timeout=SCRIPT_TAKES,
-                                 environment={"NODE": struck, "OTHER": other(struck),
-                                              "TESTER": tester.address, "LOGIN": tester.login,
-                                              "PASSWORD": tester.password})
+            result = self._laboratory.lab.execute(node, ["/bin/sh", "-c", preamble + script],
+                                                  check=False, timeout=SCRIPT_TAKES,
+                                                  environment=variables)
         except (LabError, subprocess.SubprocessError) as error:
-            self._note(f"{node}: {harm.strip()}: {error}")
-            return -1       # the node has gone, perhaps by the other fault of the round
-        self._note(
-            f"{node}: {harm.strip()}: {result.returncode} {result.stdout}{result.stderr}".rstrip())
-        return result.returncode
+            self._note(f"{node}: {script.strip()}: {error}")
+            return -1, ""       # the node has gone, perhaps by the other fault of the round
+        output = f"{result.returncode} {result.stdout}{result.stderr}".rstrip()
+        self._note(f"{node}: {script.strip()}: {output}")
+        return result.returncode, result.stdout
 
 
 def _silence(receipts: Sequence[Receipt], begin: float, end: float) -> float:

@@ -12,6 +12,7 @@ import kopano_site
 import whole_sites
 from bare_machines import let_in, log_in
 from bluemind.layout import USERS as BLUEMIND_USERS
+from chaos.laboratory import Account
 from kopano.provision import USERS as KOPANO_USERS
 from labs import SUITE
 from mailserver import sites
@@ -19,14 +20,6 @@ from mailserver.recipe import MAIL
 from twonode import layer
 from twonode.lab import Lab
 from waiting import wait_for
-
-
-class Account(NamedTuple):
-    """A user of the site."""
-
-    address: str
-    login: str
-    password: str
 
 
 class Site(NamedTuple):
