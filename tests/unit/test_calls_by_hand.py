@@ -51,7 +51,7 @@ def test_start_is_allowed_where_the_cluster_could_order_it(guard, active):
 
 
 @pytest.mark.parametrize("active", ["tested", "disk"])
-@pytest.mark.parametrize("agent", [name for name in NAMES if name != "site-services"])
+@pytest.mark.parametrize("agent", NAMES)
 def test_no_agent_starts_on_the_standby(guard, start, agent, active):
     guard.pacemaker.define("disk", "tested")
     guard.pacemaker.active = {active: "bob"}

@@ -224,5 +224,5 @@ def test_version_record_is_on_the_first_disk_before_dovecot():
         <resources>{disk("web", "/srv/web")}
         <group id="dovecot">{disk("mail", "/srv/mail")}{disk("bind", "/var/vmail", "none")}
         {dovecot}</group></resources></configuration>""".encode())
-    assert disk_of(cluster, "dovecot_imapd") == "/srv/mail"
-    assert disk_of(cluster, "other") == ""
+    assert disk_of(cluster, "dovecot_imapd") == ["/srv/mail"]
+    assert disk_of(cluster, "other") == []

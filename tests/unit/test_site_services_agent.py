@@ -6,6 +6,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
+from configurations import Pacemaker
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.agent import run
@@ -21,7 +22,7 @@ class Node:
     """A node whose resource runs two units as one part of the site."""
 
     def __init__(self, part):
-        self.part, self.machine = part, FakeMachine()
+        self.part, self.machine, self.resource = part, FakeMachine(), f"mail_site_{part}"
         self.units = {name: self.machine.systemd.add(name, FakeUnit(program=Program(
             f"/usr/sbin/{name}", listens={("0.0.0.0", port): Script()})))
             for name, port in UNITS.items()}
@@ -43,7 +44,7 @@ class Node:
 
     def call(self, action, interval=0):
         return run.perform(services_agent.AGENT, ["site-services", action], {
-            "OCF_RESOURCE_INSTANCE": f"mail_site_{self.part}", "OCF_RESKEY_part": self.part,
+            "OCF_RESOURCE_INSTANCE": self.resource, "OCF_RESKEY_part": self.part,
             "HA_logfacility": "none", "OCF_RESKEY_CRM_meta_on_node": "alice",
             "OCF_RESKEY_CRM_meta_interval": str(interval * 1000),
             "OCF_RESKEY_CRM_meta_timeout": "60000" if action == "monitor" else "180000"})
@@ -155,6 +156,26 @@ def test_stop_ignores_dependencies_while_pacemaker_stops(make, state):
     assert node.call("stop") == 0
     [stop] = [ran.argv for ran in node.machine.children.ran if "stop" in ran.argv]
     assert ("--job-mode=ignore-dependencies" in stop) == (state == "deactivating")
+
+
+def test_renamed_resource_keeps_its_units_and_stops_them(make):
+    node = make()
+    node.call("start")
+    node.resource = "filters"
+    Pacemaker(node.machine).define("filters")
+    assert node.call("monitor") == node.call("monitor", 10) == 0
+    assert node.call("stop") == 0 and node.running() == []
+    assert node.machine.files.names("/run/mailha/active") == []
+    assert node.call("start") == 0 and node.running() == list(UNITS)
+
+
+def test_second_resource_for_a_part_does_not_stop_its_units(make):
+    node = make()
+    node.call("start")
+    Pacemaker(node.machine).define(node.resource, "second")
+    node.resource = "second"
+    assert node.call("monitor") == 7
+    assert node.call("stop") == 0 and node.running() == list(UNITS)
 
 
 def test_stop_fails_while_a_unit_survives(make, capfd):

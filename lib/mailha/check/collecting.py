@@ -256,6 +256,7 @@ def _add_companions(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the companion services, and those that the administrator wants on one node only."""
     facts.one_node = companions.read_one_node_list(machine)
     facts.neighbours = companions.collect(machine, cib)
+    facts.site = site.collect_by_hand(machine, cib)
 
 
 def _add_site(machine: Machine, cib: Cib, facts: Facts) -> None:

@@ -7,7 +7,7 @@ failed logins lock the account of a BMC, and then Pacemaker cannot fence either.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from mailha.cluster import pacemaker, secrets
 from mailha.cluster.cib import Cib, Resource, all_resources
@@ -29,15 +29,14 @@ class ValueUnknown(errors.Failed):
     """The configuration does not show which value Pacemaker passes."""
 
 
-@dataclass(frozen=True)
-class DeviceParameters:
+class DeviceParameters(NamedTuple):
     """The parameters of a device on this node.
 
     hidden: the values that come from `cibsecret`.
     """
 
-    values: dict[str, str] = field(repr=False)
-    hidden: list[str] = field(repr=False)
+    values: dict[str, str]
+    hidden: list[str]
 
     def mask(self, text: str) -> str:
         """Return a text without the hidden values. Agents quote addresses and users in errors."""

@@ -233,7 +233,9 @@ class Status:
         """Return the seconds of the longest successful action in the history; 0 if it has none."""
         times = [0.0]
         for history in self._root.findall("node_history/node/resource_history"):
-            for operation in history if history.get("id") == resource else ():
+            if history.get("id") != resource:
+                continue
+            for operation in history:
                 milliseconds = operation.get("exec-time", "").removesuffix("ms")
                 if (operation.get("task"), operation.get("rc")) == (action, "0") \
                         and milliseconds.isdigit():

@@ -12,11 +12,14 @@ returns while a member still has files open on the mail disk.
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 from typing import Iterator, Mapping, Sequence
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Choice
+from mailha.cluster import renames
+from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node import deliveries
 from mailha.node.cgroups import default_path
@@ -54,6 +57,24 @@ KILL_AFTER = 90.0
 
 DOWN_DIRECTORY = "/run/mailha/site-down"
 """One file for each unit that is down, recording when it went down."""
+
+
+def _prepare(call: Call, machine: Machine) -> None:
+    """Make a renamed resource work under its name in the site list, which the guards name too."""
+    join_cluster(call, machine)
+    if call.problems or records.is_active(machine, call.resource):
+        return
+    try:
+        site = contents.read(machine)
+    except errors.MailhaError:
+        return      # the action reports that
+    if call.resource in map(site.resource, PARTS):
+        return
+    listed = site.resource(call.parameters["part"])
+    with contextlib.suppress(errors.Failed):        # without the CIB, a rename is the likely cause
+        if not renames.missing(call, machine, [listed]):
+            return
+    call.resource = listed
 
 
 def start(call: Call, machine: Machine) -> None:
@@ -407,4 +428,5 @@ or an MTA for which mailha has no agent. jobs: cron, timers and path units, whic
     actions=(Action("start", start, timeout=180), Action("stop", stop, timeout=180),
              Action("monitor", monitor, timeout=60, interval=10)),
     findings=findings,
+    before=_prepare,
 )

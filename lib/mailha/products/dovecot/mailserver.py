@@ -19,6 +19,7 @@ from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_mountpoint
 from mailha.products.dovecot import doveconf, last_pause, limits, locks, places, userdb
 from mailha.products.dovecot.profile import NAME, SERVICE
 from mailha.products.dovecot.validation import DovecotValidation, require_mail_disks
@@ -74,7 +75,10 @@ class Dovecot(MailServer):
         except errors.Failed as error:
             self.call.log.warning(f"cannot check which Dovecot last ran on this data: {error}")
             return ""
-        return disk_of(configuration, self.call.resource)
+        directories = disk_of(configuration.on(self.call.node), self.call.resource)
+        if len(directories) > 1:        # a rule has chosen one of them
+            directories = [path for path in directories if is_mountpoint(self.machine, path)]
+        return directories[0] if directories else ""
 
     def release(self, group: Group) -> VersionCheck | None:
         """Return the version check; None outside a cluster or if the cluster mounts no disk."""
@@ -321,14 +325,16 @@ def _userdb_socket(service: Service) -> str:
                  for endpoint in service.extra_banners if endpoint.protocol == "connect"), "")
 
 
-def disk_of(configuration: Cib, resource: str) -> str:
-    """Return the mount point of the mail disk; "" if the cluster mounts none.
+def disk_of(configuration: Cib, resource: str) -> list[str]:
+    """Return the mount point of the mail disk; several if it depends on a rule.
 
     The mail disk is taken to be the first Filesystem resource that starts before Dovecot on its
     node. The mail directory cannot be used to find the disk, because it may be known only to the
     user database, which cannot be queried before the start.
     """
     colocated = on_same_node(configuration, resource)
-    return next((disk.value("directory").rstrip("/") for disk in filesystems(configuration)
-                 if disk.identifier in colocated
-                 and resource in started_after(configuration, disk.identifier)), "")
+    for disk in filesystems(configuration):
+        is_earlier = resource in started_after(configuration, disk.identifier)
+        if disk.identifier in colocated and is_earlier:
+            return [path.rstrip("/") for path in disk.possible("directory")]
+    return []

@@ -34,8 +34,7 @@ class DovecotProduct(Product):
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
         """Return where the cluster mounts the mail disk."""
-        disk = "" if resource.cib is None else disk_of(resource.cib, resource.name)
-        return [disk] if disk else []
+        return [] if resource.cib is None else disk_of(resource.cib, resource.name)
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
         """Return the password source. Only the use of system accounts is detected."""
