@@ -470,6 +470,7 @@ def test_lists_do_not_differ_while_docker_does_not_answer(active, monkeypatch):
     def hang(*_, **__):
         raise errors.Failed("Docker does not answer")
 
+    active.machine.children.answer(["sh"])      # Postfix delivers with no command
     healthy, unknown = check.collect(active.machine, cib.parse(configuration()), "bob", []), []
     monkeypatch.setattr(check.survey, "collect", hang)
     assert findings(active, alice=healthy) == []
