@@ -85,3 +85,19 @@ def test_directory_that_cannot_be_looked_at_does_not_count_as_missing(node, monk
     lstat = os.lstat
     monkeypatch.setattr(os, "lstat", deny)
     assert node.start(require_mount="false").code == 0
+
+
+@pytest.mark.parametrize("kind", "header index cache expunge annotations lock dav".split())
+def test_messages_may_be_on_nfs_only_if_no_kind_of_metadata_stays_with_them(node, kind):
+    node.mount("/other", "nfs4", "nas:/export")
+    moved = " ".join(set(SETTINGS["metapartition_files"].split()) - {kind})
+    configure(node, **{"partition-default": "/other/mail", "metapartition_files": moved})
+    assert f"holds metadata ({kind}:" in node.start(policy="split").reason
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_disk_of_another_group_is_refused_whatever_the_order_of_the_devices(node, order):
+    node.mount("/disk/mail", source=node.disk("sdc"))
+    for device, code in ("/dev/sdb", 5), ("/dev/sdc", 0):
+        entries = ["/disk=/dev/sdb", f"/disk/mail={device}"][::order]
+        assert node.start(device=" ".join(entries)).code == code

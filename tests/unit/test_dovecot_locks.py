@@ -50,6 +50,7 @@ def test_lock_in_a_container_is_known_by_name_and_content(machine, name, content
     ("/mail/anna/mail/door.lock", "From anna\n\n3095:mailha"),       # an mbox folder
     ("/mail/anna/notes.lock", "3095:mailha and more"),
     ("/mail/postfix/deferred/A/a.lock", "3095:mailha"),     # a long queue would use up the time
+    (f"{INBOX}/new/a.lock", "3095:mailha"), (f"{INBOX}/cur/a.lock", "3095:mailha"),
     ("/mail/anna/notes", "3095:mailha")])
 def test_other_files_stay(machine, path, content):
     write(machine, path, content)

@@ -143,6 +143,13 @@ def test_script_of_an_interpreter(arguments: list[str], script: str) -> None:
     assert processes.script_of(arguments) == script
 
 
+@pytest.mark.parametrize("typed, is_found", [("sbin/s", True), ("link/s", True), ("bin/s", False)])
+def test_stop_finds_a_script_that_was_started_through_a_link(root, typed, is_found):
+    (root / "link").symlink_to("sbin")
+    add(root, 6, executable="/usr/bin/python3.9", arguments=f"python3\0{root}/{typed}\0".encode())
+    assert bool(Processes(str(root)).find(f"{root.resolve()}/sbin/s")) == is_found
+
+
 def test_editor_of_a_script_is_not_its_interpreter(root: Path) -> None:
     add(root, 5, executable="/usr/bin/vi", arguments=b"vi\0/usr/sbin/s\0")
     add(root, 6, executable="/usr/bin/python3.9", arguments=b"python3\0/usr/sbin/s\0")

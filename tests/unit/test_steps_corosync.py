@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from fake_machine import FakeMachine
+from scripted_node import ScriptedNode
 
 from mailha.cluster import boot
 from mailha.common import errors
@@ -93,6 +94,16 @@ def test_the_example_has_the_timeouts_of_setup():
 def test_short_consensus_is_refused_for_unmeasured_setups(old, new):
     with pytest.raises(errors.Failed, match="change 'token' by hand"):
         node_timeout.with_timeout(two_links().replace(old, new), 3)
+
+
+@pytest.mark.parametrize("stale", ["", "token: ", "consensus: ", "token (u32) = ",
+                                   "consensus (u32) = "])
+def test_timeout_counts_as_set_only_in_both_the_file_and_the_running_corosync(stale):
+    running = f"totem.token (u32) = 7000\ntotem.consensus (u32) = {node_timeout.CONSENSUS}"
+    outputs = {"cat": node_timeout.with_timeout(two_links(), 7), "corosync-cmapctl": running}
+    if stale:
+        outputs = {name: text.replace(stale, f"{stale}1") for name, text in outputs.items()}
+    assert node_timeout.is_set(ScriptedNode("alice", outputs), 7) == (not stale)
 
 
 def test_docker_bridge_is_not_a_common_network():

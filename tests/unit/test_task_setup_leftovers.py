@@ -2,17 +2,17 @@
 """Setup, its rollback and its undo leave no half of a mirror, a cluster or a firewall behind."""
 
 import pytest
-from fake_pair import FakePair, disks
+from fake_pair import FakePair, disks, serving_pair, witness
 from scripted_node import ScriptedNode
 from test_task_setup_disks import prepare
 from test_task_setup_move import run_move, single_server
 from test_task_setup_running import with_new_services
 
 from mailha.pair.paths import BACKUP_SUFFIX, MARKER
-from mailha.site import closed_ports
-from mailha.steps import corosync, disk, drbd, runner
+from mailha.site import closed_ports, render
+from mailha.steps import cluster, corosync, disk, drbd, runner
 from mailha.tasks.setup import undo
-from mailha.tasks.setup.steps import single
+from mailha.tasks.setup.steps import single, vote
 
 
 def mirrored():
@@ -95,3 +95,31 @@ def test_new_directory_does_not_fill_the_mail_disk(needed, fits):
     refusal = pair.run("setup", stdin="\n" * 5 + "y\n").err
     assert ("has 1000 MiB free" in refusal) != fits
     assert pair.alice.files.exists(f"/var/lib/rspamd{BACKUP_SUFFIX}") == fits
+
+
+def test_site_does_not_count_as_serving_while_any_of_its_resources_is_down():
+    site = serving_pair().site
+    # Dovecot does not need the database.
+    names = [
+        resource.name for resource in render.start_order(site) if resource is not site.database
+    ]
+    for broken in [*names, None]:
+        pair = serving_pair()
+        pair.cluster.running.pop((broken, "alice"), None)
+        pair.cluster.update_status()
+        with pair.nodes() as (alice, _):
+            assert cluster.serving_node(alice, pair.site) == ("" if broken else "alice"), broken
+
+
+@pytest.mark.all
+@pytest.mark.parametrize("step", ["RemoveVote", "GetCertificate"])
+def test_no_node_keeps_the_vote_of_a_witness_that_the_other_node_has_left(step):
+    """Each side of a network split would have a vote."""
+    pair, client = serving_pair(), f"{vote.witness.UNIT}.service"
+    witness.add_witness(pair)
+    with pair.nodes() as nodes:
+        for machine in (pair.alice, pair.bob):
+            machine.add_unit(client, enabled=True, active=True)
+        arguments = (pair.alice, nodes, witness.ADDRESS, witness.AUTHORITY)
+        getattr(vote, step)(*(arguments if step == "GetCertificate" else [nodes])).apply()
+    assert not pair.alice.is_active(client) and not pair.bob.is_active(client)
