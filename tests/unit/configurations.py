@@ -93,7 +93,7 @@ class Pacemaker:
         return self
 
     def define(self, *names: str) -> None:
-        """Make these the only members of the group "mail"."""
+        """Make these the only members of the group "mail". They all have the same agent."""
         root = ElementTree.fromstring(self.configuration or configuration(resources=BOTH))
         resources = root.find(".//resources")
         for old in resources.findall("group[@id='mail']"):

@@ -90,6 +90,14 @@ def test_resource_that_is_split_keeps_its_services_running(node):
     assert node.stop(services=others).code == 0 and node.alive() == ["gateway"]
 
 
+def test_service_that_the_renamed_resource_no_longer_lists_does_not_outlive_its_stop(node):
+    node.started()
+    rename(node, "groupware")
+    assert node.probe(services="server spooler").code == 0
+    assert node.stop(services="server spooler").code == 0
+    assert node.alive() == [] and recorded(node.machine) == []
+
+
 def test_resources_that_are_joined_stop_together(node):
     first = node.started(services="server spooler").resource
     rename(node, "imap", first)

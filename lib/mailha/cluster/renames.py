@@ -53,6 +53,14 @@ def orphans(call: Call, machine: Machine, names: Iterable[str]) -> list[str]:
     return [] if call.resource in removed else removed
 
 
+def is_only_one_of_its_agent(call: Call, machine: Machine) -> bool:
+    """Return True if no other resource of the cluster has this agent. Raises errors.Failed."""
+    configuration = cib.read(machine, _timeout(call))
+    own = cib.find(configuration, call.resource)
+    agents = [resource.agent for resource in cib.all_resources(configuration)]
+    return own is not None and agents.count(own.agent) == 1
+
+
 def inherit_state_file(call: Call, machine: Machine, directory: str) -> None:
     """Let the probe of a resource without a process find it running under its new name.
 

@@ -49,13 +49,15 @@ def _is_in(group: Group, recorded: Service) -> bool:
 
 
 def _inherit_from(call: Call, machine: Machine, owner: str, wanted: Group) -> None:
+    # Nothing else would stop a service that the administrator has also taken off the list.
+    takes_all = "services" in call.parameters and renames.is_only_one_of_its_agent(call, machine)
     # The lock keeps out a stop under the old name, and the probe of another heir.
     lock = records.lock(machine, owner, call.time_left() / 4)
     try:
         former = records.read(machine, owner)
         if former is None:
             return
-        inherited = [service for service in former.services if _is_in(wanted, service)]
+        inherited = [service for service in former.services if takes_all or _is_in(wanted, service)]
         if any(records.is_running(machine, service) for service in inherited):
             _add_to_own_record(call, machine, former._replace(services=inherited))
             units = [service.unit for service in inherited]
