@@ -270,8 +270,8 @@ def _unmount_stray_mounts(call: Call, machine: Machine, configuration: cib.Cib |
         Postfix's queue. Otherwise fencing would kill it, together with the node.
     """
     def kill(process: Process) -> None:
-        call.log.warning(f"process {process.pid} ({process.executable}) keeps a disk of the group "
-                         "in use; sending SIGKILL")
+        call.log.warning(f"process {process.pid} ({process.executable}) keeps an unmounted disk "
+                         "open; sending SIGKILL")
         machine.processes.signal(process, signal.SIGKILL)
 
     try:
