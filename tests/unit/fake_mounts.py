@@ -12,13 +12,14 @@ class FakeMounts:
     """Keeps the machine's mount table. No mount propagates.
 
     fstab: the device of each mount point.
+    options: those that a remount has added, by mount point.
     is_busy: returns True for a mount point that only a lazy unmount can remove.
     """
 
     def __init__(self, machine):
         self._machine = machine
         self._numbers = itertools.count(100)
-        self.fstab = {}
+        self.fstab, self.options = {}, {}
         self.is_busy = lambda point: False
         machine.children.answer(["mount"], function=self._mount)
         machine.children.answer(["umount"], function=self._umount)
@@ -77,8 +78,10 @@ class FakeMounts:
             self.add(point, source, "tmpfs")
         elif source == "--target":
             self.add(point, self.fstab[point])
+        elif ran.argv[-5:-2] == ["-o", "remount,bind", "-o"]:
+            self.options[point] = source
         else:
-            assert "--make-shared" in ran.argv or "remount,bind" in ran.argv, ran.argv
+            assert source == "--make-shared", ran.argv
         return ChildResult(0, b"", b"")
 
     def _umount(self, ran):

@@ -121,8 +121,9 @@ def test_node_without_core_may_name_a_remote_host(mailnode: Node) -> None:
     mailnode.started(services="webserver nginx")
 
 
-def test_unreadable_file_is_refused(mailnode: Node) -> None:
-    mailnode.machine.files.failing[BM + "mcast.id"] = errno.EIO
+@pytest.mark.parametrize("error", [errno.EIO, errno.EACCES])
+def test_unreadable_file_is_refused(mailnode: Node, error: int) -> None:
+    mailnode.machine.files.failing[BM + "mcast.id"] = error
     mailnode.refuses(5, "mcast.id", "cannot read")
 
 

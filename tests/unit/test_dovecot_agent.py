@@ -8,6 +8,7 @@ from configurations import BOTH, Pacemaker, configuration
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.agent import run
+from mailha.cluster import cib
 from mailha.node.commands import ChildResult
 from mailha.products.dovecot import agent
 
@@ -164,6 +165,11 @@ def test_dovecot_that_would_drop_tls_clients_is_refused(
     for command, public_key in ("x509", of_certificate), ("pkey", of_key):
         node.machine.children.answer(["openssl", command], int(not public_key), public_key)
     assert node.call("start") == (5 if reason else 0) and reason in capfd.readouterr().err
+
+
+def test_unreadable_cib_does_not_keep_the_mail_down(node):
+    node.machine.children.answer(cib.QUERY, code=102)
+    assert node.call("start", require_stonith="false") == 0
 
 
 def test_missing_openssl_does_not_prevent_the_start(node):

@@ -2,7 +2,9 @@
 """A stop ends within its timeout, however short that is, and leaves no start behind."""
 
 import pytest
-from kopano_machine import NAMES, unit
+from kopano_machine import NAMES, group, unit
+
+from mailha.services import health
 
 
 @pytest.mark.parametrize("timeout", [20, 30, 60, 600])
@@ -34,3 +36,12 @@ def test_queued_start_does_not_outlive_the_stop(node, job, state):
     server.active, server.job = state, job
     node.stops()
     assert server.job == ""
+
+
+@pytest.mark.parametrize("state", ["inactive", "failed"])
+def test_unit_that_is_just_being_started_is_not_taken_for_a_broken_one(node, state):
+    """systemd answers before the start, and the cgroup is read after it."""
+    server = unit(node.started().machine, "server")
+    server.active, server.job = state, "start"
+    [found] = health.read_states(node.machine, group(["server"]), timeout=5, sockets=False)
+    assert found.phase == health.STARTING

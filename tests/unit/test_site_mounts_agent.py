@@ -12,7 +12,7 @@ from fake_mounts import FakeMounts
 
 from mailha.agent import run
 from mailha.node.commands import ChildResult
-from mailha.services import contents
+from mailha.services import contents, data
 from mailha.site import mounts_agent
 
 DIRECTORIES = ("/var/vmail", "/var/mail", "/var/spool/mail", "/home")
@@ -114,6 +114,18 @@ def test_mail_does_not_go_to_the_system_disk_after_an_unmount_by_hand(started):
     assert started.mounts.shows("/var/vmail") == "barrier:/"
     assert [started.call(action) for action in ("monitor", "stop")] == [1, 0]
     assert started.mounts.points() == ["/disk"]
+
+
+def test_mail_server_does_not_start_on_the_barrier_of_an_unmounted_directory(started):
+    assert data.require(started.machine, "/var/vmail", timeout=60) == "/var/vmail"
+    started.mounts.remove("/var/vmail")
+    with pytest.raises(data.NotMounted, match="is not a mount point"):
+        data.require(started.machine, "/var/vmail", timeout=60)
+
+
+def test_directory_keeps_its_mount_options(node):
+    node.list_site(mount_options={"/home": "nosuid,nodev"})
+    assert node.call("start") == 0 and node.mounts.options == {"/home": "nosuid,nodev"}
 
 
 def test_start_succeeds_without_tmpfs_and_without_find(node):

@@ -85,6 +85,11 @@ def test_interrupted_renaming_is_finished(server, monkeypatch, renames):
     assert tree(server.old) == MAIL and tree(server.mail) == {"local/1": "of the machine"}
 
 
+def test_directory_that_this_node_lacks_is_skipped(server):
+    server.mail.rename(server.old)
+    assert server.set_aside() == [] and tree(server.old) == MAIL
+
+
 def test_link_of_a_user_moves_no_foreign_file(server, tmp_path):
     fill(tmp_path / "foreign", {"share/1": "foreign"})
     (server.mail / "carl").symlink_to(tmp_path / "foreign")

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 import this_host
+from scripted_node import ScriptedNode
 from test_restore import fill, tree
 from test_task_spare import Spare
 
@@ -128,3 +129,16 @@ def test_undo_deletes_each_copy_and_nothing_else(spare):
     fill(spare.top, {**foreign, "scratch/x": "half", "mirror/x": "half"})
     copies.delete_all(spare.machine)
     assert tree(spare.top) == foreign
+
+
+@pytest.mark.parametrize("is_storing", [False, True])
+def test_copy_that_has_arrived_is_stored_by_one_process(spare, monkeypatch, is_storing):
+    node = ScriptedNode("carol")
+    monkeypatch.setattr(receiving, "local", lambda machine: node)
+    monkeypatch.setattr(receiving.units, "running", lambda node, names: names[:is_storing])
+    documents.write(spare.machine, receiving.PAIR, receiving.PairRecord(["192.0.2.200"]))
+    receiving.answer(spare.machine, receiving.BEGIN, "192.0.2.1")
+    spare.write({"var/vmail/1": "mail"})
+    receiving.answer(spare.machine, receiving.FINISH, "192.0.2.1")
+    assert copies.arrived(spare.machine)
+    assert node.log.count("/usr/sbin/mailha spare --store") == (not is_storing)
