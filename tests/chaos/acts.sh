@@ -18,14 +18,17 @@ settle() {
 }
 
 # OLD NEW [OLD NEW...]: renames resources without an outage. The refresh removes the old names from
-# the status.
+# the status. A resource that another act has deleted is skipped: if the others kept their names,
+# the way back would make them orphans, and Filesystem cannot stop one that was only probed.
 rename() {
     crm_attribute --name maintenance-mode --update true
     settle
     old_names=
     while [ $# -gt 0 ]; do
-        crm --force configure rename "$1" "$2"
-        old_names="$old_names $1"
+        if cibadmin --query --xpath "//resources//*[@id='$1']" >/dev/null 2>&1; then
+            crm --force configure rename "$1" "$2"
+            old_names="$old_names $1"
+        fi
         shift 2
     done
     settle
