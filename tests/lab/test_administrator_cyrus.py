@@ -68,6 +68,15 @@ def test_sender_of_a_deleted_resource_ends(admin):
     admin.change("crm_attribute --name stop-orphan-resources --delete")
 
 
+def test_check_is_not_green_while_the_deleted_server_keeps_running(admin):
+    admin.change("pcs property set stop-orphan-resources=false")
+    admin.change("pcs resource delete cyrus_imapd --force")
+    [finding] = [found for found in admin.warnings() if found["check"] == "runs-outside"]
+    admin.run(finding["remedy"].rpartition(": ")[2])
+    assert not admin.pids("cyrmaster")
+    assert "runs-outside" not in [found["check"] for found in admin.warnings()]
+
+
 def test_each_mistyped_parameter_is_degraded(admin):
     administrator.mistype_each_parameter(admin, "cyrmaster")
 

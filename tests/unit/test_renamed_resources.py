@@ -8,6 +8,9 @@ from fake_machine import FakeUnit, Program
 from guard_node import GuardNode
 
 from mailha.agent import loading, run
+from mailha.check import orphans
+from mailha.cluster import cib
+from mailha.findings.readiness import readiness
 from mailha.services import guards, records
 from mailha.site import address_move
 
@@ -113,6 +116,20 @@ def test_old_record_without_a_process_does_not_open_the_guards_on_the_standby(no
     node.machine.files.put(records.path_of(node.resource), record)
     rename(node, "groupware")
     assert node.probe().code == 7 and recorded(node.machine) == []
+
+
+def test_check_is_not_green_while_a_deleted_resource_keeps_running(node):
+    def findings():
+        found = orphans.collect(node.machine, cib.parse(node.pacemaker.configuration))
+        return list(orphans.find_problems({"alice": found}))
+
+    node.started().pacemaker.define(node.resource)
+    assert findings() == []
+    node.pacemaker.define()
+    [finding] = readiness(findings(), "bob").switchover
+    assert finding.found.startswith(f"the cluster no longer has '{node.resource}', but alice ")
+    node.lose(*node.alive())
+    assert findings() == []
 
 
 # Resources without a process

@@ -11,8 +11,8 @@ from itertools import chain
 from typing import Callable, Iterable
 
 from mailha.check import (certificates, clients, companions, config_sync, disk_access, firewalld,
-                          hidden_mail, local_mail, logins, mailboxes, next_start, ports, sbd,
-                          selinux, settings, site, system, watch_settings)
+                          hidden_mail, local_mail, logins, mailboxes, next_start, orphans, ports,
+                          sbd, selinux, settings, site, system, watch_settings)
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
                                UnitFacts, local_disks, shared_disks)
@@ -87,6 +87,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                   lambda: _add_last_run(machine, cluster, facts),
                   lambda: _add_needs(machine, cluster, facts),
                   lambda: _add_next_start(machine, cluster, facts),
+                  lambda: facts.orphans.update(orphans.collect(machine, cluster)),
                   lambda: _add_clients(machine, cluster, facts),
                   lambda: add_reach(machine, cluster, facts),
                   lambda: _add_old_addresses(machine, cluster, facts),

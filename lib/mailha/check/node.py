@@ -148,6 +148,7 @@ class Facts:
     reach, banned: see mailha.site.reach; the nodes' addresses that fail2ban has banned here.
     sync, outdated: see mailha.check.config_sync.
     fence_secrets: for each fencing device, why Pacemaker cannot load its secrets here.
+    orphans: see mailha.check.orphans.
     unknown: the checks that could not be done.
     """
 
@@ -198,6 +199,7 @@ class Facts:
     banned: list[str] = field(default_factory=list)
     last_run: dict[str, str] = field(default_factory=dict)
     fence_secrets: dict[str, str] = field(default_factory=dict)
+    orphans: dict[str, list[str]] = field(default_factory=dict)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:

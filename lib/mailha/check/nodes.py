@@ -8,8 +8,8 @@ import shlex
 from typing import Iterable, Iterator, Mapping
 
 from mailha.check import (block_lists, certificates, companions, deliveries, flow, local_mail,
-                          logins, next_start, postfix, releases, settings, site, space, standby,
-                          watch_settings)
+                          logins, next_start, orphans, postfix, releases, settings, site, space,
+                          standby, watch_settings)
 from mailha.check.cluster import Situation
 from mailha.check.needs import facts as needs
 from mailha.check.node import UNKNOWN, Facts
@@ -40,6 +40,8 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
     yield from differences(situation.facts, _how_to_update(situation))
     site_facts = {node: facts.site for node, facts in situation.facts.items()}
     yield from site.find_problems(site_facts)
+    yield from orphans.find_problems({node: facts.orphans
+                                      for node, facts in situation.facts.items()})
     yield from deliveries.find_problems(situation.cib, site_facts)
     if situation.is_pair:
         yield from standby.find_problems(situation, active_nodes(situation))
