@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """ocf:mailha:dovecot starts only where no message bounces or lands on a system disk."""
 
+import subprocess
 from types import SimpleNamespace
 
 import pytest
+import this_host
 from configurations import BOTH, Pacemaker, configuration
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
@@ -165,6 +167,36 @@ def test_dovecot_that_would_drop_tls_clients_is_refused(
     for command, public_key in ("x509", of_certificate), ("pkey", of_key):
         node.machine.children.answer(["openssl", command], int(not public_key), public_key)
     assert node.call("start") == (5 if reason else 0) and reason in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("password, code", [("secret", 0), ("wrong", 5)])
+def test_key_with_a_password_is_checked_with_the_real_openssl(node, password, code):
+    def openssl(ran):
+        result = subprocess.run(ran.argv, input=ran.stdin, capture_output=True)
+        return ChildResult(result.returncode, result.stdout, result.stderr)
+
+    this_host.require("openssl")
+    request = "req -x509 -newkey ed25519 -subj /CN=mail -passout pass:secret -keyout key -out cert"
+    subprocess.run(["openssl", *request.split()], cwd=node.system, check=True, capture_output=True)
+    node.settings += f"ssl_cert = <{node.system}/cert\nssl_key = <{node.system}/key\n"
+    node.settings += f"ssl_key_password = {password}\n"
+    node.machine.children.answer(["openssl"], function=openssl)
+    assert node.call("start") == code
+
+
+def test_dead_master_is_noticed_although_its_sessions_go_on(node):
+    node.unit.program.children, node.unit.remain = [Program("/usr/lib/dovecot/imap")], True
+    assert node.call("start") == 0
+    node.unit.main.die()
+    assert node.call("monitor", CRM_meta_interval="10000") == 1
+
+
+def test_busy_dovecot_is_not_taken_for_a_dead_one(node):
+    """After the pids have wrapped around, a session comes before the master in the cgroup."""
+    session = node.machine.processes.run(Program("/usr/bin/not-yet"))
+    assert node.call("start") == 0
+    session.program, session.cgroup = Program("/usr/lib/dovecot/imap"), node.unit.cgroup
+    assert node.call("monitor", CRM_meta_interval="10000") == 0
 
 
 def test_unreadable_cib_does_not_keep_the_mail_down(node):

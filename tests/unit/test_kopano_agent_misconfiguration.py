@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import errno
+import subprocess
 
 import pytest
 from fake_machine import Ran
@@ -17,7 +18,10 @@ def forbid(node: Node, path: str) -> None:
     """Make a file unreadable for the user kopano."""
     def setpriv(ran: Ran) -> ChildResult:
         assert ran.argv[1:4] == ["--reuid=kopano", "--regid=kopano", "--init-groups"]
-        return ChildResult(0, f"{path}\n".encode() if path in ran.argv else b"")
+        # The real script runs. Of the files that it gets, only this one is unreadable.
+        names = {word: "/" for word in ran.argv if word.startswith("/")} | {path: f"/absent{path}"}
+        output = subprocess.check_output([names.get(word, word) for word in ran.argv[4:]])
+        return ChildResult(0, output.removeprefix(b"/absent"))
 
     node.machine.children.answer(["setpriv"], function=setpriv)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from scripted_node import ScriptedNode
 from test_restore import CIB, fill, tree
 
 from mailha.cluster import cib
@@ -299,7 +300,15 @@ def test_spare_sets_aside_only_the_files_that_the_pair_has_deleted(site, monkeyp
     fill(etc, {"deleted": "1", "present": "2", "of the spare": "3", "home/mail": "4"})
     fill(Path(f"{site.backup}{etc}"), {"present": "2"})
     before = EarlierSite(paths=[f"{etc}/{name}" for name in ("deleted", "present", "home", "gone")])
-    earlier.discard_files(Restore(site.machine), before, site.saved(), [f"{etc}/new"])
+    restore, accounts = on_machine.MachineRestore(site.machine), SimpleNamespace(uids={}, gids={})
+    restore.node, restore.record = ScriptedNode("carol"), site.new_record()
+    restore.record.earlier = before
+    monkeypatch.setattr(configuration, "copy_from_backup", lambda *arguments: [f"{etc}/new"])
+    monkeypatch.setattr(on_machine.users, "read", lambda *arguments: accounts)
+    monkeypatch.setattr(on_machine.accounts, "snapshot", lambda *arguments: "{}")
+    for name in ("accounts.receive", "skeleton.create", "sudo_rules.install"):
+        monkeypatch.setattr(f"{on_machine.__name__}.{name}", lambda *arguments: [])
+    restore._configure(site.saved(sudo={}))
     assert tree(etc) == {"present": "2", "of the spare": "3", "home/mail": "4"}
     assert tree(Path(f"{overwritten}{etc}")) == {"deleted": "1"}
     assert before.paths == [f"{etc}/{name}" for name in ("home", "new", "present")]

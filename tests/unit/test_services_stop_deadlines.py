@@ -4,6 +4,7 @@
 import pytest
 from kopano_machine import NAMES, group, unit
 
+from mailha.common import errors
 from mailha.services import health
 
 
@@ -45,3 +46,25 @@ def test_unit_that_is_just_being_started_is_not_taken_for_a_broken_one(node, sta
     server.active, server.job = state, "start"
     [found] = health.read_states(node.machine, group(["server"]), timeout=5, sockets=False)
     assert found.phase == health.STARTING
+
+
+@pytest.mark.parametrize("manager", ["systemd", "direct"])
+def test_zombie_does_not_get_the_node_fenced(node, manager):
+    """A process can exit after its cgroup was read."""
+    node.parameters["manager"] = manager
+    processes, cgroups = node.started().machine.processes, node.machine.cgroups
+    server = processes.table[processes.find("/usr/sbin/kopano-server")[0].pid]
+    listed = cgroups.processes
+    cgroups.processes = lambda path: [server.pid] if path == server.cgroup else listed(path)
+    server.state = "Z"
+    node.stops()
+
+
+@pytest.mark.parametrize("part, method", [("processes", "signal"), ("systemd", "kill")])
+def test_refused_signal_does_not_get_the_node_fenced_if_another_way_works(node, part, method):
+    def refuse(*arguments, **options):
+        raise errors.Failed("Operation not permitted")
+
+    node.started().main("server").program.ignores_term = True
+    setattr(getattr(node.machine, part), method, refuse)
+    node.stops()

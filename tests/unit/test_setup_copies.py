@@ -19,6 +19,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.products.product import Volume
 from mailha.services.contents import Contents
+from mailha.site.source_mounts import aliases
 from mailha.steps import proofs
 from mailha.tasks.setup.steps import data, transfer
 
@@ -51,6 +52,9 @@ class Move:
         self.state = transfer.CopyState()
         fill(self.original, MAIL)
         self.place.mkdir()
+
+    def reserve(self):
+        data.reserve(self.node, self.sources, [])
 
     def first_copy(self):
         transfer.FirstCopy(self.pair, self.state).apply()
@@ -156,13 +160,22 @@ def test_directory_on_the_mail_disk_with_other_data_is_not_overwritten(move, nam
     else:
         fill(move.copy, {name: "only here"})
     with pytest.raises(errors.Failed, match="has files that"):
-        data.reserve(move.node, move.sources, [])
+        move.reserve()
     assert tree(move.original) == MAIL and not os.path.lexists(move.original / name)
 
 
 def test_directory_that_setup_has_created_can_be_copied_again(move):
-    data.reserve(move.node, move.sources, [])
+    move.reserve()
     fill(move.copy, {"anna/cur/0": "deleted since"})
-    data.reserve(move.node, move.sources, [])
+    move.reserve()
     data.copy(move.node, move.sources, [])
     assert tree(move.copy) == MAIL
+
+
+@pytest.mark.parametrize("begin", [Move.first_copy, Move.reserve])
+def test_directory_with_two_paths_does_not_become_two_directories(move, begin):
+    second_paths = {"/srv/mail": str(move.original)}
+    move.node.call = lambda function, **more: second_paths if function is aliases else []
+    with pytest.raises(errors.Failed, match="are one directory"):
+        begin(move)
+    assert not move.copy.exists()

@@ -12,7 +12,7 @@ from mailha.pair import keys, node
 from mailha.products import dumps
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.site import devices
-from mailha.steps import apt, disk, watchdog
+from mailha.steps import address_unit, apt, disk, watchdog
 from mailha.tasks.setup import move
 from mailha.tasks.setup.steps import postfix, rehearsal, returning, sbd, single, transfer
 from mailha.tasks.update import installing
@@ -230,3 +230,33 @@ def test_dump_of_another_server_deletes_nothing(sh, name):
     assert sh.run('cd data; "$@"', *command, origin="/other", options="", instance="") == 1
     assert "the dump is of the server in /other" in sh.err and sh.err.count("\n") == 1
     assert list(table.parent.iterdir()) == [table]
+
+
+ROUTER = "02:00:00:00:00:01"
+
+
+@pytest.mark.parametrize(
+    "answers_ping, owner, is_added",
+    [
+        (False, "", True),
+        (False, ROUTER, True),
+        (False, "02:00:00:00:00:02", False),
+        (True, "", False),
+    ],
+)
+def test_single_server_takes_no_address_that_another_machine_has(sh, answers_ping, owner, is_added):
+    """A router may answer ARP for every address."""
+    sh.program("arping", "")
+    sh.program(
+        "ping", f'case "$*" in *192.0.2.1) touch asked ;; *) exit {int(not answers_ping)} ;; esac'
+    )
+    sh.program(
+        "ip",
+        f"""case "$*" in
+        *"route show"*) echo default via 192.0.2.1 ;;
+        "neighbour show to 192.0.2.1 "*) [ ! -e asked ] || echo lladdr {ROUTER} ;;
+        "neighbour show"*) echo {owner and f"lladdr {owner}"} ;;
+        esac""",
+    )
+    code = sh.run(address_unit.ADDRESS_FUNCTIONS + "address 192.0.2.200/24 eth0; wait")
+    assert (code == 0) == ("ip address add 192.0.2.200/24 dev eth0" in sh.calls) == is_added

@@ -23,7 +23,7 @@ from mailha.site import model
 from mailha.steps import cluster, runner
 from mailha.steps.queue_mounts import CopyQueueMounts
 from mailha.tasks.setup import running_pair
-from mailha.tasks.setup.steps.postfix import TO_MAILDROP, AddPostfix
+from mailha.tasks.setup.steps.postfix import RESTORE_QUEUE, TO_MAILDROP, AddPostfix
 
 STARTS = '<rsc_op id="{0}" operation="{1}" on_node="{2}"><primitive id="{3}"/></rsc_op>'
 PLANNED = ("monitor", "bob", "postfix"), ("start", "bob", "postfix")
@@ -121,6 +121,32 @@ def test_postfix_runs_as_before_if_it_cannot_start_on_the_disk():
     assert not is_loaded(pair)
     for node in pair.nodes:
         assert "systemctl start postfix.service" in "".join(node.ran[-2:])
+
+
+def assert_order(commands, *parts):
+    """Assert that each part is in a command that follows that of the previous part."""
+    remaining = iter(commands)
+    for part in parts:
+        assert any(part in command for command in remaining), part
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_queue_is_copied_before_its_deletion_and_while_postfix_is_stopped(monkeypatch, fails):
+    pair, commands = running(), []
+    monkeypatch.setattr("mailha.steps.units.running", lambda node, names: ["postfix.service"])
+    monkeypatch.setattr("mailha.tasks.setup.steps.postfix.rsync",
+                        lambda *arguments, **options: commands.append("rsync"))
+    pair.standby.outputs[TO_MAILDROP] = "moved5A3F1"
+    if fails:
+        pair.active.outputs["postfix start"] = errors.Failed("no room")
+    for node in pair.nodes:
+        node.ran = commands
+    with contextlib.suppress(errors.Failed):
+        add(pair)
+    stop = "systemctl stop -- postfix.service"
+    assert_order(commands, stop, TO_MAILDROP, "rsync", "moved* -delete", stop, "postfix start")
+    if fails:
+        assert_order(commands, "postfix start", "postfix stop", RESTORE_QUEUE, "systemctl start")
 
 
 def test_failed_postfix_restart_is_reported():

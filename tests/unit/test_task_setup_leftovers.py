@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Setup, its rollback and its undo leave no half of a mirror, a cluster or a firewall behind."""
 
+from types import SimpleNamespace
+
 import pytest
 from fake_pair import FakePair, disks, serving_pair, witness
 from scripted_node import ScriptedNode
@@ -8,9 +10,10 @@ from test_task_setup_disks import prepare
 from test_task_setup_move import run_move, single_server
 from test_task_setup_running import with_new_services
 
+from mailha.common import errors
 from mailha.pair.paths import BACKUP_SUFFIX, MARKER
 from mailha.site import closed_ports, render
-from mailha.steps import cluster, corosync, disk, drbd, runner
+from mailha.steps import cluster, corosync, disk, drbd, runner, watchdog
 from mailha.tasks.setup import undo
 from mailha.tasks.setup.steps import single, vote
 
@@ -123,3 +126,52 @@ def test_no_node_keeps_the_vote_of_a_witness_that_the_other_node_has_left(step):
         arguments = (pair.alice, nodes, witness.ADDRESS, witness.AUTHORITY)
         getattr(vote, step)(*(arguments if step == "GetCertificate" else [nodes])).apply()
     assert not pair.alice.is_active(client) and not pair.bob.is_active(client)
+
+
+@pytest.mark.parametrize(
+    "states",
+    [
+        "UpToDate/Inconsistent",
+        "Outdated/Inconsistent",
+        "Inconsistent/UpToDate",
+        "Inconsistent/Inconsistent",
+    ],
+)
+def test_promotion_is_forced_only_if_neither_copy_has_data(monkeypatch, states):
+    own, peer = states.split("/")
+    monkeypatch.setattr(drbd, "status", lambda node: SimpleNamespace(own=[own], peer=[peer]))
+    alice, bob = ScriptedNode("alice"), ScriptedNode("bob")
+    drbd.make_primary(alice, bob)
+    force = "--force " if own == peer else ""
+    assert alice.ran[-1] == f"drbdadm primary {force}mail\n" and "drbdadm secondary" in bob.log
+
+
+def test_cluster_in_the_usual_directory_of_pacemaker_is_not_replaced():
+    pair = FakePair()
+    pair.bob.write("/var/lib/pacemaker/cib/cib.xml", '<cib><primitive id="web"/></cib>')
+    with pytest.raises(errors.Failed, match="has resources"), pair.nodes() as nodes:
+        corosync.ConfigureCorosync(nodes[1], nodes, corosync.common_networks(nodes)).apply()
+
+
+@pytest.mark.parametrize("before", ["SBD_DEVICE=/dev/sdz\n", None])
+def test_sbd_gets_back_the_settings_that_it_had_before_setup(before):
+    pair = FakePair()
+    with pair.nodes() as (_, bob):
+        path = watchdog.file_of(bob)
+        pair.bob.write(path, f"{MARKER}.\n")
+        if before:
+            pair.bob.write(path + BACKUP_SUFFIX, before)
+        watchdog.RemoveSbdSettings(bob).apply()
+    assert pair.bob.read(path) == before
+
+
+def test_erased_disk_keeps_no_signature_outside_its_start():
+    """RAID and DRBD have theirs at the end, and would claim the mail disk at the next boot."""
+    pair = FakePair()
+    medium = disks.add_shared(pair, "/dev/sdb")
+    medium.format()
+    medium.metadata = "drbd"
+    with pair.nodes() as (alice, _):
+        disk.allow_erasing(alice, "/dev/sdb")
+        disk.erase(alice, "/dev/sdb")
+    assert not medium.tags and not medium.metadata and not medium.start
