@@ -68,6 +68,8 @@ def _mutants_of(path, source, names):
             owners = [name for name, part in definitions if _contains(part, start)]
             if not owners or any(_contains(part, start) for part in messages):
                 continue
+            if node.parent.type == "parameters":
+                continue  # Cosmic Ray takes the bare * of a signature for a multiplication
             name = f"{path} {owners[-1]} {kind}: {lines[start[0] - 1].strip()}"
             repeats[name] += 1
             statement = node.search_ancestor("simple_stmt") or node
