@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import sys
 import time
+from pathlib import Path
 from typing import Any, Dict, Optional
 
 import pytest
@@ -21,8 +22,10 @@ BAD = {"services": "server imap", "data_dir": "-/srv"}
 
 
 @pytest.fixture
-def sample(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> SampleAgent:
+def sample(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+           ) -> SampleAgent:
     """Return the sample agent, which appears to be called by root."""
+    monkeypatch.setattr("mailha.agent.next_start.DIRECTORY", str(tmp_path))
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     return SampleAgent(capfd)
 

@@ -146,8 +146,7 @@ def test_local_mount_does_not_cover_messages_of_the_shared_queue(node, part):
     assert node.mounts.shows(f"{node.local}/{part}") == f"/dev/drbd0:/queue/{part}"
 
 
-def test_stop_frees_the_disk_after_a_start_that_failed_halfway(node, monkeypatch):
-    monkeypatch.setattr(agent, "DEFAULT_QUEUE", str(node.local))  # there is no record yet
+def test_stop_frees_the_disk_after_a_start_that_failed_halfway(node):
     node.machine.children.answer(["mount", "--rbind"], code=32)
     assert node.call("start") == 1 and node.unit.starts == 0
     assert node.call("stop") == 0 and node.mounts.points() == [node.disk]

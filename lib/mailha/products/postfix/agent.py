@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 from typing import Mapping, Sequence
 
@@ -15,7 +16,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import SystemdUnavailable, Unit
 from mailha.products.postfix import busy, integrity, listeners, queue
-from mailha.services import guards, updating
+from mailha.services import guards, records, updating
 from mailha.services.actions import actions, with_fencing
 from mailha.services.banners import BadBanner
 from mailha.services.mailserver import MailServer
@@ -107,6 +108,15 @@ class Postfix(MailServer):
     def find_cause(self, service: Service, error: BadBanner) -> errors.Degraded | None:
         """Return why Postfix sends no banner although its master works."""
         return busy.find_cause(self.machine, service, error, self.question_timeout())
+
+    def group_to_stop(self) -> Group:
+        """Return the group with the queue directory that Postfix names, unless a record has it."""
+        group = self.bare_group()
+        with contextlib.suppress(errors.Failed):        # the stop must work with a broken main.cf
+            if not records.is_active(self.machine, self.call.resource):
+                local_queue = queue.directory(self.machine, self.question_timeout())
+                return group._replace(mount_points=[local_queue or DEFAULT_QUEUE])
+        return group
 
     def clean_up(self, group: Group) -> None:
         """Unmount the queue, and let the node send its local mail again."""
