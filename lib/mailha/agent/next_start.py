@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import json
+import os
 from typing import Callable, Iterable
 
 from mailha.agent.declaration import Call
@@ -73,8 +73,9 @@ def raise_refusal(
             error = raised
         if error and not error.is_lasting:
             raise error
-        return json.dumps(error and [error.reason, error.remedy]).encode()
+        return os.fsencode(f"{error.reason}\0{error.remedy}") if error else b""
 
-    if refusal := json.loads(machine.children.bounded(validation, timeout=timeout)):
-        remedy = f"undo the last change, or {refusal[1]}" if refusal[1] else "undo the last change"
-        raise errors.NotAllowedHere(refusal[0], remedy=remedy)
+    if refusal := machine.children.bounded(validation, timeout=timeout):
+        reason, _, remedy = os.fsdecode(refusal).rpartition("\0")
+        undo = "undo the last change"
+        raise errors.NotAllowedHere(reason, remedy=f"{undo}, or {remedy}" if remedy else undo)

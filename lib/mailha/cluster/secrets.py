@@ -7,8 +7,6 @@ MD5 sum in a second file. Pacemaker does not run the agent on a node where the t
 
 from __future__ import annotations
 
-import hashlib
-
 from mailha.common import errors
 from mailha.node.machine import Machine
 
@@ -26,6 +24,9 @@ def read(machine: Machine, resource: str, parameter: str) -> str:
 
     Raises SecretUnusable. Raises errors.NotRoot if the caller may not read the value.
     """
+    # Few clusters have a secret, and the import would add 5 % to each monitor.
+    import hashlib
+
     path = f"{DIRECTORY}/{resource}/{parameter}"
     subject = f"the secret '{parameter}' of '{resource}'"
     remedy = "run 'cibsecret sync' on a node that has it, or 'cibsecret set'"
