@@ -59,6 +59,16 @@ def test_no_agent_starts_on_the_standby(guard, start, agent, active):
     assert code == 1 and reason.startswith(f"'{active}' is active on bob, so 'tested' must not")
 
 
+@pytest.mark.parametrize("active, code", [({}, 0), ({"disk": "bob"}, 1)])
+def test_clone_that_runs_on_both_nodes_neither_causes_nor_hides_a_refusal(guard, active, code):
+    guard.configure(
+        resources=f'{BOTH}<clone id="all"><primitive id="a_ping" class="ocf"/></clone>',
+        constraints='<rsc_colocation id="c" rsc="mail" with-rsc="all" score="INFINITY"/>',
+    )
+    guard.pacemaker.active = {"a_ping": "alice bob", **active}
+    assert guard.start().code == code
+
+
 def test_start_is_refused_while_a_node_is_lost_and_not_fenced(guard):
     guard.pacemaker.nodes["bob"] = "lost"
     answer = guard.start()

@@ -77,6 +77,12 @@ def test_stop_under_the_old_name_leaves_the_services_to_the_new_one(node):
     assert node.alive() == alive and recorded(node.machine) == ["groupware"]
 
 
+def test_call_by_hand_under_an_unknown_name_leaves_the_services_alone(node):
+    alive = node.started().alive()
+    node.resource, node.in_cluster = "ocf-tester", False
+    assert node.stop().code == 0 and node.alive() == alive
+
+
 def test_deleted_resource_is_stopped_as_an_orphan(node):
     node.started().pacemaker.define()
     assert node.stop().code == 0 and node.alive() == []

@@ -67,8 +67,8 @@ def _require_place(call: Call, configuration: cib.Cib, status: pacemaker.Status)
             f"{status.lost[0]} is lost and has not been fenced, so '{own}' may be running there",
             remedy="wait for the fencing; 'crm_mon -1' shows it",
         )
-    for name in [own, *sorted(on_same_node(configuration, own))]:
-        if name not in resources or resources[name].is_cloned:
+    for name in sorted(on_same_node(configuration, own) & resources.keys()):
+        if resources[name].is_cloned:
             continue
         for node in status.places.get(name, ()):
             if node.lower() != call.node.lower():
