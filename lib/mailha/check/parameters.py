@@ -44,7 +44,7 @@ def find_untested(cib: Cib) -> Iterator[Finding]:
         if not is_checked(resource):
             continue
         for parameter in loading.declaration(resource.type).parameters:
-            if len(resource.values(parameter.name)) > 1:
+            if resource.varies(parameter.name):
                 yield Finding(
                     catalog.START_UNKNOWN,
                     WARNING,

@@ -239,10 +239,13 @@ class Resource:
         """Return the values that a parameter can have if it is set."""
         return sorted(filter(None, self.values(parameter)))
 
+    def varies(self, parameter: str) -> bool:
+        """Return True if a parameter has several possible values, as under a rule."""
+        return len(self.values(parameter)) > 1
+
     def is_uncertain(self, parameter: str) -> bool:
         """Return True if the configuration does not show which value a parameter has."""
-        values = self.values(parameter)
-        return len(values) > 1 or secrets.PLACEHOLDER in values
+        return self.varies(parameter) or secrets.PLACEHOLDER in self.values(parameter)
 
     def value(self, parameter: str) -> str:
         """Return the value of a parameter; "" if it is not set or has several possible values."""

@@ -80,7 +80,7 @@ def secret_names(cib: Cib, resource: Resource) -> list[str]:
 
 def varying_names(cib: Cib, resource: Resource) -> list[str]:
     """Return the parameters of a resource that have several possible values."""
-    return [name for name in _names(cib) if len(resource.values(name)) > 1]
+    return [name for name in _names(cib) if resource.varies(name)]
 
 
 def unknown_names(cib: Cib, resource: Resource) -> list[str]:
@@ -110,7 +110,7 @@ def _names(cib: Cib) -> list[str]:
 def unknown_error(resource: Resource, names: list[str]) -> ValueUnknown:
     """Return the error for some of unknown_names()."""
     subject = f"cannot check fencing device '{resource.identifier}': {names[0]}"
-    if len(resource.values(names[0])) > 1:
+    if resource.varies(names[0]):
         return ValueUnknown(
             f"{subject} depends on a rule, or is set twice",
             remedy="give it one value; use a separate device for each node",

@@ -118,7 +118,7 @@ def shared_addresses(cib: Cib, hidden: HiddenAddresses = {}) -> Iterator[tuple[s
         parameter = next((parameter for parameter in ADDRESS if parameter in values), "")
         selectors = _machine_selectors(by_name[name])
         machine = tuple(values.get(selector, "") for selector in (parameter, *selectors))
-        has_rule = any(len(resource.values(selector)) > 1 for selector in selectors)
+        has_rule = any(resource.varies(selector) for selector in selectors)
         if not parameter or has_rule or secrets.PLACEHOLDER in machine:
             continue
         first = by_address.setdefault(machine, name)
@@ -281,7 +281,7 @@ def unknown_target_warnings(cib: Cib) -> list[errors.Degraded]:
     """Return a warning for each device of which the CIB does not show the nodes."""
     warnings = []
     for resource in device_parameters.fence_resources(cib):
-        names = [name for name in device_parameters.TARGETS if len(resource.values(name)) > 1]
+        names = [name for name in device_parameters.TARGETS if resource.varies(name)]
         if names:
             error = device_parameters.unknown_error(resource, names)
             warnings.append(errors.Degraded(error.reason, remedy=error.remedy))

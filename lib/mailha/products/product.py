@@ -364,7 +364,7 @@ def validation_call(machine: Machine, agent: Agent, resource: Resource, timeout:
     """
     values = {}
     for parameter in agent.parameters:
-        if len(resource.values(parameter.name)) > 1:
+        if resource.varies(parameter.name):
             raise errors.Failed(f"its parameter {parameter.name} depends on a rule")
         values[parameter.name] = resource.value(parameter.name)
         if values[parameter.name] == secrets.PLACEHOLDER:

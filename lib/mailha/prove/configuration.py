@@ -280,7 +280,7 @@ class ProvedConfiguration:
         """Return the fence devices whose nodes or machine depend on a rule, and note each."""
         unknown = set()
         for resource in fence_resources(self.model):
-            names = [name for name in (*TARGETS, *ADDRESS, *PLUG) if len(resource.values(name)) > 1]
+            names = [name for name in (*TARGETS, *ADDRESS, *PLUG) if resource.varies(name)]
             if names:
                 unknown.add(resource.identifier)
                 self.assumed.append(f"the rule for {names[0]} of {resource.identifier} is right")
