@@ -14,11 +14,11 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, Dict, List, NamedTuple, Optional, Sequence, Union
 
 import pytest
 from configurations import Pacemaker
+from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, FakeUnit, Program, Running, Script
 
 from mailha.agent import run
@@ -271,8 +271,7 @@ class Node:
 
 def prepare(monkeypatch: pytest.MonkeyPatch, node: Node) -> None:
     """Make the agent use the node's machine and clock instead of the real ones."""
-    monkeypatch.setattr(run, "Machine", lambda: node.machine)
-    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=node.machine.clock.monotonic))
+    run_agents_on(monkeypatch, node.machine)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     # Skip fsync: it would take longer than the rest of the tests, and no test needs the data
     # to survive a power loss.

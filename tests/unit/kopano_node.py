@@ -15,11 +15,11 @@ from __future__ import annotations
 import os
 import struct
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, Dict, List, NamedTuple, Optional, Sequence
 
 import pytest
 from configurations import Pacemaker
+from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, FakeUnit, Program, Ran, Running, Script
 from kopano_machine import ADDRESS, BANNERS, NAMES, RESOURCE, program, unit
 
@@ -323,8 +323,7 @@ def mysql_refusal() -> bytes:
 
 def prepare(monkeypatch: pytest.MonkeyPatch, node: Node) -> None:
     """Make the agent use the node's machine and clock instead of the real ones."""
-    monkeypatch.setattr(run, "Machine", lambda: node.machine)
-    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=node.machine.clock.monotonic))
+    run_agents_on(monkeypatch, node.machine)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     # Skip fsync: it would take longer than the rest of the tests, and no test needs the data
     # to survive a power loss.

@@ -2,11 +2,11 @@
 """ocf:mailha:dovecot starts only where no message bounces or lands on a system disk."""
 
 import subprocess
-from types import SimpleNamespace
 
 import pytest
 import this_host
 from configurations import BOTH, Pacemaker, configuration
+from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.agent import run
@@ -71,8 +71,7 @@ def printing(text):
 @pytest.fixture
 def node(tmp_path, monkeypatch, as_root):
     node = Node(tmp_path)
-    monkeypatch.setattr(run, "Machine", lambda: node.machine)
-    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=node.machine.clock.monotonic))
+    run_agents_on(monkeypatch, node.machine)
     return node
 
 

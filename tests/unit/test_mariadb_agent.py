@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import errno
 import os
-from types import SimpleNamespace
 
 import pytest
+from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 from hangs import set_cluster_status
 from kopano_node import mysql_banner, mysql_refusal
@@ -76,8 +76,7 @@ class Node:
 @pytest.fixture
 def node(capfd, monkeypatch):
     node = Node(capfd)
-    monkeypatch.setattr(run, "Machine", lambda: node.machine)
-    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=node.machine.clock.monotonic))
+    run_agents_on(monkeypatch, node.machine)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     return node
 

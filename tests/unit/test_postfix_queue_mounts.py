@@ -3,9 +3,9 @@
 
 import os
 import socket
-from types import SimpleNamespace
 
 import pytest
+from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 from fake_mounts import FakeMounts
 
@@ -73,8 +73,7 @@ class Node:
 @pytest.fixture
 def node(tmp_path, monkeypatch, as_root):
     node = Node(tmp_path)
-    monkeypatch.setattr(run, "Machine", lambda: node.machine)
-    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=node.machine.clock.monotonic))
+    run_agents_on(monkeypatch, node.machine)
     return node
 
 

@@ -4,9 +4,9 @@
 import errno
 import shutil
 import subprocess
-from types import SimpleNamespace
 
 import pytest
+from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, Program
 from fake_mounts import FakeMounts
 
@@ -72,8 +72,7 @@ class Node:
 @pytest.fixture
 def node(tmp_path, monkeypatch, as_root):
     node = Node(tmp_path)
-    monkeypatch.setattr(run, "Machine", lambda: node.machine)
-    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=node.machine.clock.monotonic))
+    run_agents_on(monkeypatch, node.machine)
     return node
 
 

@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 
 import pytest
 from configurations import Pacemaker
+from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.agent import run
@@ -66,8 +66,7 @@ class Node:
 def make(monkeypatch, as_root):
     def node(part=SERVICES):
         created = Node(part)
-        monkeypatch.setattr(run, "Machine", lambda: created.machine)
-        monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=created.machine.clock.monotonic))
+        run_agents_on(monkeypatch, created.machine)
         return created
     return node
 
