@@ -62,6 +62,11 @@ class Description:
     firewalls: the rules of each node, as text.
     closed: the site's ports that strangers could not reach, each with the networks that could.
     queues, networks: the queue directories and the subnets of the containers.
+
+    Only a spare's copy has these:
+    changed: each directory whose entries or files changed during the copy; None if that is unknown.
+    unsettled: those that kept changing, so that the copy cannot vouch for them.
+    failed_dumps: why the dump failed, for each database that the mail does not need.
     """
 
     node: str
@@ -83,6 +88,9 @@ class Description:
     queues: list[str] = field(default_factory=list)
     networks: list[str] = field(default_factory=list)
     sudo: dict[str, Any] | None = None
+    changed: list[str] | None = None
+    unsettled: list[str] = field(default_factory=list)
+    failed_dumps: dict[str, str] = field(default_factory=dict)
 
 
 OF_MACHINE = """software needed repositories debconf base_units skeleton parents firewalls closed
