@@ -17,6 +17,13 @@ FILES_VANISHED = 24
 COPY_TIMEOUT = 7 * 24 * 3600.0
 """Timeout for copying the mail, in seconds. It is practically unlimited."""
 
+EXACT_COPY = ("-aHAXS", "--numeric-ids", "--no-inc-recursive")
+"""The options of rsync that preserve everything. Use -H only with the last one.
+
+Otherwise rsync can wait without end, also despite --timeout, if the first name of a hard link
+vanishes. Cyrus causes that with each delivery. The price is memory for the whole list of files.
+"""
+
 
 def rsync(
     source: Node,
