@@ -122,6 +122,14 @@ def test_mailbox_that_was_deleted_during_the_backup_is_only_a_warning(saved):
     assert verify(saved) == ["warning: the backup lacks /mail/bert", "mariadb"]
 
 
+def test_copy_without_the_dump_of_a_cache_is_restored_with_a_warning(saved):
+    dumps = {"mariadb": description.digest(str(saved / DUMP)), "redis": ""}
+    describe(saved, dumps=dumps, failed_dumps={"redis": "NOAUTH"})
+    warning, *loaded = verify(saved)
+    assert loaded == ["mariadb"]
+    assert warning.startswith("warning: redis gets the files") and warning.endswith("NOAUTH")
+
+
 def test_older_dump_does_not_replace_the_files_of_a_stopped_database(saved):
     describe(saved, is_stopped=True)
     assert verify(saved) == []

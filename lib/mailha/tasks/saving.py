@@ -33,7 +33,7 @@ from mailha.node import mounts
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
-from mailha.site.backup import dumping, layout
+from mailha.site.backup import dumping, layout, needed
 from mailha.site.backup.layout import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
 from mailha.steps.transitions import SERVING_TIMEOUT
@@ -66,7 +66,10 @@ SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT)
 CIBADMIN = "/usr/sbin/cibadmin"
 
 Observer = Callable[[int], None]
-"""Called again and again with the pid of the backup program, while that is running."""
+"""Called again and again with the pid of the backup program, while that is running.
+
+If it raises errors.Failed, the program is ended, and the caller gets dumping.ProgramEnded.
+"""
 
 
 class BackupPlan(NamedTuple):
@@ -166,11 +169,22 @@ class Backup:
             self._save_configuration()
             yield
 
-    def dump_databases(self) -> None:
-        """Write the dumps, and put their digests into the description."""
+    def dump_databases(self, *, only_needed_must_succeed: bool = False) -> None:
+        """Write the dumps, and put their digests into the description.
+
+        only_needed_must_succeed: if the mail does not need a database, only record its failure.
+        """
+        machine, site = self._machine, self._plan.site
         for database in self._plan.databases:
             self._say(f"{self._plan.node}: dump {database.name}")
-            dumping.dump(self._machine, database, self.capture, *self._dump_failure(database))
+            try:
+                dumping.dump(machine, database, self.capture, *self._dump_failure(database))
+            except dumping.DumpFailed as error:
+                if not only_needed_must_succeed or needed.is_needed(machine, site, database.name):
+                    raise
+                self._description.failed_dumps[database.name] = error.cause
+                self._say(f"warning: the dump of {database.name} failed: {error.cause}")
+                continue
             self._description.dumps[database.name] = description.digest(
                 self._machine.root + database.file, self._check
             )
@@ -188,11 +202,15 @@ class Backup:
             source.seek(0)
             files = {"stdin": source, "stdout": stdout, "stderr": stderr}
             code = self._run_in_scope(
-                command, lambda pid: None, env=environment, cwd="/", umask=0o077, **files
+                command, self._observer(command), env=environment, cwd="/", umask=0o077, **files
             )
             stdout.seek(0)
             stderr.seek(0)
             return ChildResult(code, stdout.read(), stderr.read())
+
+    def _observer(self, command: Sequence[str]) -> Observer:
+        """Return the observer for one call of capture()."""
+        return lambda pid: None
 
     def _dump_failure(self, database: DatabaseDump) -> tuple[str, str]:
         """Return the outcome and the remedy for dumping.dump()."""
@@ -344,8 +362,9 @@ class Backup:
         options: keyword arguments for Popen.
         """
         self._check()
+        scope = f"{self._plan.unit}-{os.getpid()}-{len(self._children)}"
         child = subprocess.Popen(
-            [*self._scope_command(), "--", *argv], pass_fds=self._descriptors, **options
+            [*self._scope_command(scope), "--", *argv], pass_fds=self._descriptors, **options
         )
         self._children.append(child)
         while child.returncode is None:
@@ -354,13 +373,22 @@ class Backup:
                     child.wait(POLL_INTERVAL / OBSERVATIONS_PER_POLL)
                     break
                 except subprocess.TimeoutExpired:
-                    observe(child.pid)
+                    self._observe(child, scope, observe)
                 if self._is_interrupted:
                     break  # an unmount may be waiting
             self._check()
         return child.returncode
 
-    def _scope_command(self) -> list[str]:
+    def _observe(self, child: subprocess.Popen[bytes], scope: str, observe: Observer) -> None:
+        """Call the observer. If it gives up, end the program, because the backup may continue."""
+        try:
+            observe(child.pid)
+        except errors.Failed as error:
+            stop = ["systemctl", "stop", f"{scope}.scope"]
+            self._machine.children.run(stop, timeout=SERVING_TIMEOUT, accept=range(256))
+            raise dumping.ProgramEnded(error.reason, remedy=error.remedy) from None
+
+    def _scope_command(self, scope: str) -> list[str]:
         """Return the command that puts the next child into a scope of its own."""
         command = [
             "systemd-run",
@@ -368,7 +396,7 @@ class Backup:
             "--quiet",
             "--collect",
             "--description=mailha backup",
-            f"--unit={self._plan.unit}-{os.getpid()}-{len(self._children)}",
+            f"--unit={scope}",
             f"--property=TimeoutStopSec={KILL_AFTER}",
         ]
         # Newer releases of systemd would expand "$NAME" in the arguments.

@@ -3,6 +3,7 @@
 
 layout      the paths and databases to back up, and the resources to stop
 dumping     the size limit of a database's dump
+needed      whether the mail needs a database
 programs    the targets and exit codes of tar, restic and others
 target      warns of a backup onto the mail disk, or into itself
 """

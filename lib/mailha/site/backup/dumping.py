@@ -19,10 +19,22 @@ DumpRunner = Callable[[Sequence[str], Mapping[str, str]], ChildResult]
 """Runs a command with an environment."""
 
 
+class ProgramEnded(errors.Failed):
+    """A runner has ended its program, for example because it hung. The task itself may continue."""
+
+
+class DumpFailed(errors.Failed):
+    """One dump has failed, as opposed to the whole task. cause: why, in one line."""
+
+    def __init__(self, reason: str, cause: str, remedy: str) -> None:
+        super().__init__(reason, remedy=remedy)
+        self.cause = errors.one_line(cause)
+
+
 def dump(
     machine: Machine, database: DatabaseDump, run: DumpRunner, outcome: str, remedy: str
 ) -> None:
-    """Write the dump, or leave no file and raise errors.Failed.
+    """Write the dump, or leave no file and raise errors.Failed, such as DumpFailed.
 
     outcome: what a failure means for the task, such as "no backup was made".
     remedy: what to do if the database's program fails.
@@ -34,22 +46,24 @@ def dump(
     max_bytes = max(0, disk.free - reserve)
     environment = {**ENVIRONMENT, "HOME": os.path.expanduser("~root"), "file": file}
     command = ["prlimit", "--core=0", f"--fsize={max_bytes}", *database.command]
+    failure = f"the dump of {database.name} failed, so {outcome}"
     try:
-        result = run(command, environment)
+        try:
+            result = run(command, environment)
+        except ProgramEnded as error:
+            raise DumpFailed(f"{failure}: {error.reason}", error.reason, remedy) from None
         if not max_bytes or os.path.exists(file) and os.path.getsize(file) >= max_bytes:
-            raise errors.Failed(
+            raise DumpFailed(
                 f"the dump of {database.name} would fill the disk that holds {directory}, which "
                 f"has {space.format_size(disk.free)} free, so {outcome}",
+                f"it would fill the disk that holds {directory}",
                 remedy=f"make {os.path.dirname(directory)} a symlink to a larger local disk",
             )
         if result.code:
             output = result.stdout + result.stderr
             lines = output.decode("utf-8", "replace").strip().splitlines()
-            raise errors.Failed(
-                f"the dump of {database.name} failed, so {outcome}: "
-                f"{' '.join(lines[-3:]) or f'it {describe_exit(result.code)}'}",
-                remedy=remedy,
-            )
+            cause = " ".join(lines[-3:]) or f"it {describe_exit(result.code)}"
+            raise DumpFailed(f"{failure}: {cause}", cause, remedy)
     except BaseException:
         machine.files.remove(database.file)
         raise

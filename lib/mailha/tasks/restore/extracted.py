@@ -153,6 +153,11 @@ class ExtractedBackup:
 
     def require_paths(self, paths: Collection[str]) -> Iterator[str]:
         """Refuse missing paths and changed owners. Yield a warning for each small gap."""
+        for name, cause in self.facts.failed_dumps.items():
+            yield (
+                f"warning: {name} gets the files that were copied while it ran, and may not start, "
+                f"because its dump failed: {errors.printable(cause)}"
+            )
         for top in paths:
             if os.path.basename(top).startswith(OF_DISK):
                 continue
@@ -185,7 +190,10 @@ class ExtractedBackup:
         if engine.is_mail_server(self.site) and not self.facts.is_stopped:
             problem = "the containers may have been running during the backup, and have no dumps"
             self.refuse("docker", problem, "use a backup that was made with --stop", override)
-        for name, digest in self.facts.dumps.items():
+        dumps = dict(self.facts.dumps)
+        for name in self.facts.failed_dumps:
+            dumps.pop(name, None)
+        for name, digest in dumps.items():
             file = self.dump_file(name)
             if not os.path.exists(file):
                 if digest or not self.facts.is_stopped:
@@ -194,7 +202,7 @@ class ExtractedBackup:
                 self.refuse(name, f"{file} is damaged", f"{AGAIN}, or {other}", override)
         if self.facts.is_stopped:
             return []
-        return [name for name in self.facts.dumps if name not in self.ignored]
+        return [name for name in dumps if name not in self.ignored]
 
     def newer_products(self, machine: Machine) -> dict[Product, Version]:
         """Refuse software that must not open the data. Return that which will convert them."""
