@@ -22,6 +22,7 @@ from mailha.node.machine import Machine
 from mailha.sync import link, peers
 from mailha.sync.peers import PairingOffer
 from mailha.sync.settings import RUN_DIRECTORY
+from mailha.sync.ssh import KEEPALIVES
 
 DEFAULT_PROGRAM = "/usr/sbin/mailha"
 """The default path of the tool, used unless it was started from a different path."""
@@ -65,7 +66,7 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
     control_path = f"{machine.root}{RUN_DIRECTORY}/.login-{os.getpid()}"
     login = ["ssh", "-T", "-l", "root", "-p", str(port), "-oControlMaster=auto",
              f"-oControlPath={control_path}", "-oControlPersist=60",
-             *(f"-o{option}" for option in ssh_options), "--", alias or address]
+             *(f"-o{option}" for option in (*ssh_options, *KEEPALIVES)), "--", alias or address]
     try:
         output = _run_remote(login, f"echo {CLIENT_ADDRESS_PREFIX} $SSH_CONNECTION; "
                              f"timeout 5 getent ahosts {own.node}; "

@@ -66,7 +66,7 @@ PROGRAM = "/usr/bin/ssh"
 USER = "root"
 
 CONNECT_TIMEOUT = 10
-ALIVE_INTERVAL, ALIVE_COUNT = 5, 3
+KEEPALIVES = ("ServerAliveInterval=5", "ServerAliveCountMax=3")
 """ssh closes a connection after 3 unanswered keepalives, 5 seconds apart."""
 
 CONTROL_PERSIST = 90
@@ -87,8 +87,7 @@ def command(peer: Peer, shared: str = "") -> list[str]:
         f"HostName={peer.address}",
         "BatchMode=yes",
         f"ConnectTimeout={CONNECT_TIMEOUT}",
-        f"ServerAliveInterval={ALIVE_INTERVAL}",
-        f"ServerAliveCountMax={ALIVE_COUNT}",
+        *KEEPALIVES,
         f"IdentityFile={KEY}",
         "IdentitiesOnly=yes",
         "IdentityAgent=none",
