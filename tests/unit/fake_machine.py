@@ -258,7 +258,8 @@ class FakeChildren:
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"",
             environment: Optional[Mapping[str, str]] = None,
-            accept: Sequence[int] = (0,)) -> ChildResult:
+            accept: Sequence[int] = (0,),
+            observe: Optional[Callable[[int], None]] = None) -> ChildResult:
         ran = Ran(list(argv), stdin, environment, timeout)
         self.ran.append(ran)
         matching = [prefix for prefix in self._answers if tuple(argv[:len(prefix)]) == prefix]

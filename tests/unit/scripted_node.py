@@ -36,7 +36,7 @@ class ScriptedNode(Node):
             raise output if isinstance(output, NodeUnreachable) else CommandFailed(str(output))
         return output.strip() if isinstance(output, str) else output
 
-    def attempt(self, argv, *, stdin="", timeout=0):
+    def attempt(self, argv, *, stdin="", timeout=0, watched=""):
         try:
             return ProgramResult(0, self.run(argv, stdin=stdin), "")
         except CommandFailed as error:

@@ -6,6 +6,7 @@ The fake pair imitates these programs, and ignores most of their options.
 
 import contextlib
 import os
+import threading
 import time
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,8 +16,10 @@ import this_host
 from test_restore import fill, tree
 
 from mailha.common import errors
+from mailha.node import stalls
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
+from mailha.pair.waiting import wait_until
 from mailha.products.product import Volume
 from mailha.services.contents import Contents
 from mailha.site.source_mounts import aliases
@@ -82,6 +85,40 @@ def overwrite_unnoticed(path, text):
     status = path.stat()
     assert path.write_text(text) == status.st_size
     os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+
+
+def test_copy_does_not_hang_if_the_first_name_of_a_hard_link_vanishes(move, monkeypatch):
+    """Cyrus delivers like that. The large file holds rsync up after it has listed both names."""
+    fill(move.original, {"a/large": "x" * (2 << 20), "b/staged": "new"})
+    fill(move.original, {f"c/{number}": "old" for number in range(720)})
+    os.link(move.original / "b/staged", move.original / "queue/linked")
+    monkeypatch.setattr(data, "RSYNC", (*data.RSYNC, "--bwlimit=2m"))
+    monkeypatch.setattr(data, "COPY_TIMEOUT", 30)
+
+    def finish_delivery():
+        while not list(move.copy.glob("a/*large*")) and not has_ended.wait(0.01):
+            pass
+        (move.original / "b/staged").unlink()
+
+    has_ended, delivery = threading.Event(), threading.Thread(target=finish_delivery)
+    delivery.start()
+    try:
+        move.first_copy()
+    finally:
+        has_ended.set()
+        delivery.join()
+    assert (move.copy / "queue/linked").read_text() == "new"
+
+
+def test_copy_that_does_no_work_is_ended(move, monkeypatch, tmp_path):
+    waiting = f"echo $$ >{tmp_path}/pid; exec sleep infinity"
+    monkeypatch.setattr(data, "RSYNC", ("sh", "-c", waiting))
+    monkeypatch.setattr(data, "COPY_TIMEOUT", 30)
+    monkeypatch.setattr(stalls, "LIMIT", 0.5)
+    with pytest.raises(errors.Failed, match="the copy has made no progress"):
+        move.first_copy()
+    command_line = Path(f"/proc/{int((tmp_path / 'pid').read_text())}/cmdline")
+    assert wait_until(30, lambda: not Machine().files.text(str(command_line)))
 
 
 def test_copy_has_the_modes_and_links_but_not_the_files_of_the_machine(move):

@@ -110,11 +110,14 @@ class Children:
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"",
             environment: Mapping[str, str] | None = None,
-            accept: Sequence[int] = (0,)) -> ChildResult:
+            accept: Sequence[int] = (0,),
+            observe: Callable[[int], None] | None = None) -> ChildResult:
         """Run a program, wait for it, and return its exit code and output.
 
         argv[0] is looked up in the PATH of the child's environment, which defaults to ENVIRONMENT.
         Pass secrets through stdin, never through argv.
+
+        observe: called again and again with the child's pid. If it raises, the child is killed.
 
         Raises ChildMissing or ChildTimedOut. Raises ChildFailed if the child cannot be started or
         its exit code is not in accept.
@@ -134,7 +137,7 @@ class Children:
         except (OSError, ValueError, subprocess.SubprocessError) as error:
             raise _start_error(command, error) from None
         try:
-            stdout, stderr, is_killed = _communicate(child, deadline)
+            stdout, stderr, is_killed = _communicate(child, deadline, observe)
         except BaseException:
             _kill(child.pid)
             raise
@@ -295,7 +298,8 @@ def _start_error(command: Sequence[str], error: Exception) -> ChildFailed:
                        errno=number, remedy=remedies.get(number, ""))
 
 
-def _communicate(child: subprocess.Popen[bytes], deadline: float) -> tuple[bytes, bytes, bool]:
+def _communicate(child: subprocess.Popen[bytes], deadline: float,
+                 observe: Callable[[int], None] | None = None) -> tuple[bytes, bytes, bool]:
     """Read a program's output until it exits or is killed. Return (stdout, stderr, is_killed).
 
     child.returncode stays None if the program cannot be killed (state D).
@@ -311,6 +315,8 @@ def _communicate(child: subprocess.Popen[bytes], deadline: float) -> tuple[bytes
                                          or output_size > MAX_OUTPUT):
                 _kill(child.pid)
                 is_killed = True
+            elif observe and child.returncode is None:
+                observe(child.pid)
     try:
         return (*child.communicate(timeout=_GRACE), is_killed)
     except subprocess.TimeoutExpired as error:

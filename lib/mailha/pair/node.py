@@ -15,7 +15,7 @@ import signal
 from typing import Any, Callable, Container, NamedTuple, TypeVar, Union
 
 from mailha.common import errors
-from mailha.node import editing, login_text
+from mailha.node import editing, login_text, stalls
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, ChildResult, exit_error
 from mailha.node.machine import Machine
 from mailha.pair import calls, ssh
@@ -97,12 +97,20 @@ class Node:
         self.name = name
         self.address = address
 
-    def attempt(self, argv: Argv, *, stdin: str = "", timeout: float = TIMEOUT) -> ProgramResult:
-        """Run a program, and leave it to the caller to judge its exit code."""
+    def attempt(
+        self, argv: Argv, *, stdin: str = "", timeout: float = TIMEOUT, watched: str = ""
+    ) -> ProgramResult:
+        """Run a program, and leave it to the caller to judge its exit code.
+
+        watched: the name of a long job. On this machine, it then raises errors.Failed if it stalls.
+        """
         LOG.debug("%s: %s", self.name, shlex.join(argv))
-        execute = self._run_over_ssh if self.address else self._run_here
+        data = stdin.encode("utf-8", "surrogateescape")
         try:
-            result = execute(argv, stdin.encode("utf-8", "surrogateescape"), timeout)
+            if self.address:
+                result = self._run_over_ssh(argv, data, timeout)
+            else:
+                result = self._run_here(argv, data, timeout, watched)
         except ChildFailed as error:
             raise NodeUnreachable(
                 f"{self.name} does not answer: {error.reason}", remedy=error.remedy
@@ -201,10 +209,11 @@ class Node:
         if self.exists(path) and not self.exists(path + BACKUP_SUFFIX):
             self.run(["cp", "-a", "--", path, path + BACKUP_SUFFIX])
 
-    def _run_here(self, argv: Argv, stdin: bytes, timeout: float) -> ProgramResult:
+    def _run_here(self, argv: Argv, stdin: bytes, timeout: float, watched: str) -> ProgramResult:
+        observe = stalls.Watch(self._machine, watched).observe if watched else None
         try:
             code, stdout, stderr = self._machine.children.run(
-                argv, timeout=timeout, stdin=stdin, accept=range(-signal.NSIG, 256)
+                argv, timeout=timeout, stdin=stdin, accept=range(-signal.NSIG, 256), observe=observe
             )
         except ChildMissing as error:
             return ProgramResult(NO_SUCH_PROGRAM, "", error.reason)

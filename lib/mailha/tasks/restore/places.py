@@ -16,7 +16,7 @@ from typing import Collection, ContextManager, Sequence
 from mailha.common import errors
 from mailha.node import mounts, space
 from mailha.node.machine import Machine
-from mailha.pair.copying import COPY_TIMEOUT
+from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY
 from mailha.pair.node import Node, local
 from mailha.services.data import MIN_FREE
 from mailha.site.places import is_within
@@ -156,11 +156,13 @@ def _copy(restore: Restore, saved: ExtractedBackup) -> None:
         for queue in queued:
             if is_within(queue, [place.saved]):
                 patterns.append(f"{glob.escape(queue.removeprefix(place.saved))}/*")
-        command = ["rsync", "-aHAXS", "--numeric-ids", "--modify-window=-1", "--delete-excluded"]
+        command = ["rsync", *EXACT_COPY, "--modify-window=-1", "--delete-excluded"]
         command += ["--from0", "--exclude-from=-"]
         with work_directory(restore.record, place.disk) as work:
             command += ["--", f"{saved.directory}{place.saved}/", f"{work}/{number}"]
-            reply = restore.node.attempt(command, stdin="\0".join(patterns), timeout=COPY_TIMEOUT)
+            reply = restore.node.attempt(
+                command, stdin="\0".join(patterns), timeout=COPY_TIMEOUT, watched="the copy"
+            )
         if reply.code:
             cause = errors.one_line(reply.stderr.partition("\n")[0])
             raise errors.Failed(f"cannot copy {saved.directory}{place.saved}: {cause}")

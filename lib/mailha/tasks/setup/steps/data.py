@@ -17,7 +17,7 @@ from mailha.common import errors
 from mailha.node import labels, mounts
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.copying import COPY_TIMEOUT, FILES_VANISHED
+from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY, FILES_VANISHED
 from mailha.pair.node import CommandFailed, Node, shell
 from mailha.products.product import Volume
 from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
@@ -38,7 +38,7 @@ LOCKOUT_PER_MILLION = 3
 MMAP_WRITE_DELAY = 60
 """Seconds for which a program may write through a memory map without changing the file's times."""
 
-RSYNC = ("rsync", "-aHAXS", "--numeric-ids")
+RSYNC = ("rsync", *EXACT_COPY)
 
 COPY_SELECTED = f"""from=$1 to=$2; shift 2
 find "$from" "$@" -printf '%P\\0' |
@@ -222,7 +222,7 @@ def _copy_recent_files(
 
 
 def _run_rsync(node: Node, command: list[str]) -> None:
-    result = node.attempt(command, timeout=COPY_TIMEOUT)
+    result = node.attempt(command, timeout=COPY_TIMEOUT, watched="the copy")
     if result.code not in (0, FILES_VANISHED):
         # rsync's first error line gives the cause.
         cause = result.stderr.strip().partition("\n")[0]

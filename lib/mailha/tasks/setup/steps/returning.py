@@ -80,7 +80,9 @@ class ReturnDirectory(Step):
         backup = f"{directory}.{data.clock(node)}{BACKUP_SUFFIX}"
         for holder in self._pair.nodes:
             holder.make_directory(backup, 0o700)  # the directory itself may be closed
-        options = ["-aHAX", "--checksum", "--delete", "--backup", f"--backup-dir={backup}"]
+        # Unlike EXACT_COPY, this maps the owners by name: each node has its own system accounts.
+        options = ["-aHAX", "--no-inc-recursive", "--checksum", "--delete"]
+        options += ["--backup", f"--backup-dir={backup}"]
         rsync(node, self._pair.standby, options, f"{source}/", directory, timeout=COPY_TIMEOUT)
         copy = shell(COPY_UNDER_MOUNT, directory, *options, f"{source}/")
         node.run(["unshare", "--mount", "--propagation=private", *copy], timeout=COPY_TIMEOUT)
