@@ -3,6 +3,9 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import asdict
+
 import pytest
 from fake_pair import FakePair, interrupted, serving_pair
 from fake_pair.interruptions import abort, kill
@@ -12,6 +15,8 @@ from test_task_setup import SETUP, two_machines
 from mailha.console import questions
 from mailha.services.contents import ISOLATED, SINGLE_FILE
 from mailha.steps import corosync
+from mailha.tasks.restore import on_machine
+from mailha.tasks.restore.record import RestoreRecord
 
 RESTORE = "restore /backup --yes"
 
@@ -134,3 +139,11 @@ def test_isolated_site_is_not_sent_to_setup(command):
 
 def test_undo_does_not_advise_reinstalling_an_untouched_machine():
     assert "no restore is unfinished" in two_machines().run("restore --undo").err
+
+
+def test_another_address_is_not_ignored_once_the_site_has_one():
+    pair = FakePair()
+    begun = RestoreRecord("/backup", "/backup", [], "", done=["address"], address="192.0.2.7")
+    pair.alice.write(f"{on_machine.DIRECTORY}/record.json", json.dumps(asdict(begun)))
+    result = pair.run("restore --pair-is-gone --address 192.0.2.8 --dry-run")
+    assert result.code == 1 and "already has the address 192.0.2.7" in result.err
