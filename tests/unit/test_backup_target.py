@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import json
 import os
 import shlex
@@ -17,12 +19,15 @@ from test_cli_check import node, proof_result  # noqa: F401
 from test_cli_status import ALL_CLEAR, pair  # noqa: F401
 
 from mailha.common import errors
+from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
 from mailha.site.backup import programs
 from mailha.site.backup.layout import DIRECTORY
 from mailha.site.backup.target import MIN_WRITTEN, TargetCheck
 from mailha.tasks import saving as operation
 from mailha.tasks.description import Description
+
+REAL_RUN = operation.Backup.run
 
 
 def target_check(command, warnings, machine=None, disk="/srv"):
@@ -196,6 +201,50 @@ def test_failed_backup_is_not_silent(pair, back_up, outcome, command, words):  #
 def test_changed_file_does_not_fail_a_backup_that_sets_its_umask(start, is_saved):
     calls = programs.parse(["sh", "-c", f'{start} tar -cf /b "$@"', "sh"], {}, "/")
     assert programs.has_saved(calls, 1) == is_saved and not programs.has_saved(calls, 2)
+
+
+@pytest.fixture
+def really_back_up(pair, back_up, tmp_path, monkeypatch):  # noqa: F811
+    """Runs a real program in tmp_path. Returns the exit code, and True if status has a failure."""
+    def run_here(backup, command, observe):
+        here = Machine(str(tmp_path))
+        backup._machine, backup._description.paths = here, [DIRECTORY[1:]]
+        backup._check, backup._scope_command = lambda: None, lambda scope: ["env"]
+        backup.running = contextlib.nullcontext
+        (tmp_path / DIRECTORY[1:]).mkdir(parents=True)
+        return REAL_RUN(backup, command)
+
+    def run(command):
+        monkeypatch.chdir(tmp_path)
+        monkeypatch.setattr(operation.Backup, "run", run_here)
+        code = call(pair.machine, "backup", "--", *shlex.split(command)).code
+        return code, line(pair)["has_failed"]
+
+    return run
+
+
+@pytest.mark.parametrize("command", [
+    "flock -n lock tar -cf b", "nice flock -w 0.1 lock tar -cf b", "ionice -c none1 tar -cf b",
+    "flock -n -E 0 lock tar -cf b", "chrt --fifo 0 tar -cf b",
+    "sh -c 'exec flock -n lock tar -cf b \"$@\"' sh"])
+def test_backup_that_did_not_run_is_no_success(really_back_up, tmp_path, command):
+    with open(tmp_path / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert really_back_up(command) == (int("-E 0" not in command), True)
+    assert not (tmp_path / "b").exists()
+
+
+@pytest.mark.parametrize("command", ["flock lock tar -cf b", "sh -c 'tar -cf b lock'",
+                                     "sh -c true", "nice true"])
+def test_wrapped_backup_that_has_run_is_a_success(really_back_up, tmp_path, command):
+    (tmp_path / "lock").touch()
+    assert really_back_up(command) == (0, False)
+
+
+def test_changed_file_does_not_fail_a_backup_under_flock(really_back_up, tmp_path):
+    (tmp_path / "growing").write_bytes(bytes(1 << 16))
+    tar = "tar -cf b --checkpoint=1 --checkpoint-action='exec=echo >>growing' growing"
+    assert really_back_up(f"flock -n lock {tar}") == (1, False)
 
 
 def test_failed_backup_sends_one_alert_until_the_next_success(pair, back_up):  # noqa: F811

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import shlex
 from types import SimpleNamespace
@@ -33,6 +34,7 @@ def scopes(monkeypatch):
         return SimpleNamespace(returncode=result.code, kill=lambda: None)
 
     monkeypatch.setattr(saving.subprocess, "Popen", run)
+    monkeypatch.setattr(saving.Backup, "_noting_reader", contextlib.nullcontext)
     monkeypatch.setattr(firewall, "read", lambda machine: [])
 
 

@@ -21,7 +21,7 @@ from mailha.sync.scanning import EVERYTHING
 # As in <sys/inotify.h>.
 IN_ATTRIB, IN_CLOSE_WRITE, IN_MOVED_FROM, IN_MOVED_TO, IN_CREATE, IN_DELETE = (
     0x4, 0x8, 0x40, 0x80, 0x100, 0x200)
-IN_UNMOUNT, IN_Q_OVERFLOW, IN_IGNORED, IN_ISDIR = 0x2000, 0x4000, 0x8000, 0x40000000
+IN_OPEN, IN_UNMOUNT, IN_Q_OVERFLOW, IN_IGNORED, IN_ISDIR = 0x20, 0x2000, 0x4000, 0x8000, 0x40000000
 IN_ONLYDIR, IN_DONT_FOLLOW, IN_EXCL_UNLINK = 0x1000000, 0x2000000, 0x4000000
 
 _WATCH_MASK = (IN_ATTRIB | IN_CLOSE_WRITE | IN_MOVED_FROM | IN_MOVED_TO | IN_CREATE | IN_DELETE
@@ -34,12 +34,13 @@ class DirectoryWatcher:
     """Watches directories.
 
     prefix: prepended to every path that is passed to the kernel.
+    mask: the events to report.
     trouble: why some directories are not being watched, and the remedy; "" if all are watched.
     Raises errors.Failed if no inotify instance is available.
     """
 
-    def __init__(self, prefix: str = "") -> None:
-        self._prefix = prefix
+    def __init__(self, prefix: str = "", mask: int = _WATCH_MASK) -> None:
+        self._prefix, self._mask = prefix, mask
         self._directories: dict[int, str] = {}
         self._is_selected: Callable[[str], bool] = bool
         self.trouble = ""
@@ -71,7 +72,7 @@ class DirectoryWatcher:
         watches = {}
         for directory in self._directories_below(roots):
             watch: int = self._libc.inotify_add_watch(
-                self._descriptor, os.fsencode(self._prefix + directory), _WATCH_MASK)
+                self._descriptor, os.fsencode(self._prefix + directory), self._mask)
             if watch >= 0:
                 watches[watch] = directory.rstrip("/")
             elif ctypes.get_errno() in (errno.ENOSPC, errno.ENOMEM):

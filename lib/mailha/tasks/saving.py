@@ -38,6 +38,7 @@ from mailha.site.backup.layout import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDu
 from mailha.status.gather import View
 from mailha.steps.transitions import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
+from mailha.sync.inotify import IN_OPEN, DirectoryWatcher
 from mailha.tasks import description
 from mailha.tasks.description import Description
 
@@ -135,9 +136,13 @@ def plan_backup(
 
 
 class Backup:
-    """Runs a backup plan. Its methods raise errors.Failed and KeyboardInterrupt."""
+    """Runs a backup plan. Its methods raise errors.Failed and KeyboardInterrupt.
+
+    was_read: True if the program of run() has opened the description; None if that is unknown.
+    """
 
     def __init__(self, machine: Machine, planned: BackupPlan, say: Reporter) -> None:
+        self.was_read: bool | None = None
         self._description = planned.described
         self._machine = machine
         self._plan = planned
@@ -156,8 +161,11 @@ class Backup:
                 self._stop_services()
             description.write(self._machine, self._description, self._plan.directory)
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
-            # An archive holds all mail and all passwords.
-            return self._run_in_scope([*command, *self._description.paths], observe, umask=0o077)
+            with self._noting_reader():
+                # An archive holds all mail and all passwords.
+                return self._run_in_scope(
+                    [*command, *self._description.paths], observe, umask=0o077
+                )
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -230,6 +238,19 @@ class Backup:
         if not self._plan.ban:
             return []
         return [[CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{self._plan.ban}"/>']]
+
+    @contextlib.contextmanager
+    def _noting_reader(self) -> Iterator[None]:
+        """Set was_read. The access time would not show it: restic and borg preserve that."""
+        try:
+            watcher = DirectoryWatcher(self._machine.root, IN_OPEN)
+        except errors.Failed:  # a lack of inotify must not prevent a backup
+            yield
+            return
+        with contextlib.closing(watcher):
+            watcher.watch([description.FILE], lambda path: path == description.FILE)
+            yield
+            self.was_read = None if watcher.trouble else bool(watcher.read())
 
     @contextlib.contextmanager
     def _deferring_signals(self) -> Iterator[None]:

@@ -159,6 +159,19 @@ def has_saved(calls: Sequence[BackupCommand], code: int) -> bool:
     return code == 0
 
 
+def may_not_have_run(command: Sequence[str], calls: Sequence[BackupCommand], code: int,
+                     was_read: bool | None) -> bool:
+    """Return True if an exit code may be that of a wrapper, such as flock(1) with a busy lock.
+
+    was_read: whether the last of the appended paths was opened; None if that is unknown.
+    """
+    names = [os.path.basename(word) for word in command]
+    if was_read or len(calls) != 1 or calls[0].program == names[0]:
+        return False
+    # A program in "sh -c" may have its own list of paths.
+    return code != 0 or (was_read is False and set(names).isdisjoint(_SHELLS))
+
+
 def _assignments(words: Sequence[str]) -> dict[str, str]:
     return dict(word.split("=", 1) for word in words if "=" in word)
 
