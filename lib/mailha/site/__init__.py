@@ -29,6 +29,7 @@ render_fencing      the fencing in that configuration
 patch               the builder of that XML
 addresses           the floating addresses, and their agents
 address_files       the files that contain the floating address
+lost_addresses      the floating addresses on a restored machine that does not have them
 address_agent       ocf:mailha:address-command; address_move runs its command
 routed              whether an address that a command moves has arrived
 reach               whether the standby reaches the ports of the site
