@@ -6,7 +6,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -18,7 +17,7 @@ from mailha.node.machine import Machine
 from mailha.site.spare import SpareContact, SpareSettings, SpareState
 from mailha.status import spares, topics
 from mailha.tasks import description
-from mailha.tasks.spare import copies, proof, receiving, sending
+from mailha.tasks.spare import copies, proof, receiving
 
 needs_rsync = pytest.mark.skipif(not shutil.which("rsync"), reason="rsync is not installed")
 
@@ -119,17 +118,18 @@ def test_full_spare_reports_its_failure_and_recovers_when_the_pair_has_made_room
     assert (spare.top / name / "var/vmail/1").read_text() == "small"
 
 
-def test_later_pass_finds_a_message_that_was_appended_to_a_file(tmp_path):
-    storage, maildir = tmp_path / "anna/storage", tmp_path / "bert/cur"
-    for directory in (storage, maildir):
-        directory.mkdir(parents=True)
-        (directory / "m.1").touch()
-    since = max(path.stat().st_ctime for path in tmp_path.rglob("*")) + 0.002
-    while (storage / "m.1").stat().st_ctime <= since + 0.002:
-        (storage / "m.1").write_text("a message")
-    (maildir / "m.2").touch()
-    found = subprocess.check_output(sending.search_changes([tmp_path], since), text=True)
-    assert sorted(found.split("\0")[:-1]) == [f"{storage}/m.1", str(maildir)]
+@needs_rsync
+@pytest.mark.all
+def test_attachment_with_many_names_does_not_end_the_copies(spare):
+    copies.open_mirror(spare.machine)
+    spare.write({"var/vmail/0": "attachment"})
+    for number in range(1, 22001):
+        os.link(spare.mirror / "var/vmail/0", spare.mirror / f"var/vmail/{number}")
+    names = []
+    for _ in range(4):
+        names.append(spare.store({}, needed=names).name)
+        assert len(os.listdir(spare.top / names[-1] / "var/vmail")) == 22001
+    assert (spare.top / names[-1] / "var/vmail/22000").stat().st_nlink >= 22001
 
 
 @needs_rsync
@@ -152,20 +152,6 @@ def test_many_copies_do_not_displace_those_of_past_days_or_the_proved_one(spare)
         names.append(spare.store({"var/vmail/1": ""}, needed=names[3:4]).name)
     assert copies.finished(spare.machine) == [names[number] for number in (1, 2, 3, 4, 7, 8)]
     assert copies.made_at(spare.machine, names[-1]) == spare.now
-
-
-@needs_rsync
-def test_later_pass_sends_only_changed_directories_and_follows_no_link(tmp_path):
-    source, target = tmp_path / "source", tmp_path / "target"
-    for name in ("anna/.a[1]*\\/cur/1", "anna/.other/cur/2", "bert/secret/3"):
-        (source / name).parent.mkdir(parents=True)
-        (source / name).touch()
-    (source / "eve").symlink_to("bert")
-    changed = [f"{source}/anna/.a[1]*\\", f"{source}/eve/secret"]
-    command = [*copies.RSYNC, *sending.FILTER_OPTIONS, source, target]
-    subprocess.run(command, input=sending.patterns(changed), check=True)
-    sent = [name for _, _, names in os.walk(target) for name in names]
-    assert sorted(sent) == ["1", "eve"] and not list(target.rglob("secret"))
 
 
 @pytest.mark.parametrize(
@@ -192,6 +178,28 @@ def test_old_copy_or_failed_proof_causes_one_alert(minutes, state, names):
     assert [finding.check for finding in findings] == names and (line.state == "ok") == (not names)
     assert len(topics.problems(findings, was_fault=False, is_updating=False)) == len(names[:1])
     assert spares.describe(SETTINGS, contact, names, NOW)[0].state == "ok"
+
+
+@pytest.mark.parametrize(
+    "members, minutes, names, text",
+    [
+        ({"is_running": True}, 61, ["spare-old"], "has not ended"),
+        ({"is_running": True}, 1, [], "copy 60 s old"),
+        (
+            {"failed_dumps": {"redis": "refused"}},
+            1,
+            ["spare-degraded"],
+            "no dump of redis: refused",
+        ),
+        ({"other_release": "1.4"}, 1, ["spare-degraded"], "has mailha 1.4"),
+        ({"unsettled": "/var/vmail/anna"}, 1, [], "/var/vmail/anna kept changing"),
+    ],
+)
+def test_status_says_what_is_wrong_with_a_copy(members, minutes, names, text):
+    contact = SpareContact(NOW, NOW, "", NOW - 60 * minutes, SpareState(NOW), **members)
+    line, findings = spares.describe(SETTINGS, contact, [], NOW)
+    assert [finding.check for finding in findings] == names
+    assert text in " ".join([line.text, *(finding.found for finding in findings)])
 
 
 def test_new_spare_does_not_inherit_the_results_of_the_previous_one():

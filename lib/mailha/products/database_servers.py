@@ -27,6 +27,14 @@ _UNIT_DIRECTORIES = (
 
 _SLAPD_DEBIAN, _SLAPD_SUSE = "/etc/default/slapd", "/etc/sysconfig/openldap"
 
+_DATABASE_FILES = ("mysql/user.frm", "mysql.ibd", "PG_VERSION")
+"""One of these is in the data directory of MariaDB, MySQL or PostgreSQL."""
+
+
+def is_database(directory: str) -> bool:
+    """Return True if a database treats all that is in this directory as its data."""
+    return any(os.path.exists(f"{directory}/{name}") for name in _DATABASE_FILES)
+
 
 class RunningServer(NamedTuple):
     """The main process of a database. All fields are empty if there is none.

@@ -43,12 +43,18 @@ class SpareState:
     proof_failure: why the last proof has failed; "" after a success.
     is_busy: True while it stores a copy, or proves one.
     is_serving: True after `mailha spare --pair-is-gone`.
+    release: its version of mailha; "" for 1.4.
+    activity: the step that its proof has reached.
+    work: stalls.work_of() for its programs that receive and store a copy.
     """
 
     proved: float | None = None
     proof_failure: str = ""
     is_busy: bool = False
     is_serving: bool = False
+    release: str = ""
+    activity: str = ""
+    work: int | None = None
 
 
 @dataclass
@@ -59,6 +65,9 @@ class SpareContact:
     begun: when the last copy began.
     failure: why that copy has failed.
     copied: when the last complete copy began.
+    failed_dumps, unsettled: from that copy's description, and shortened.
+    other_release: the spare's release of mailha, if the pair had another one then.
+    is_running: True if the last copy has not ended, or was killed.
     """
 
     time: float = 0.0
@@ -66,6 +75,10 @@ class SpareContact:
     failure: str = ""
     copied: float | None = None
     state: SpareState = field(default_factory=SpareState)
+    failed_dumps: dict[str, str] = field(default_factory=dict)
+    unsettled: str = ""
+    other_release: str = ""
+    is_running: bool = False
 
 
 def read(cib: Cib) -> SpareSettings | None:

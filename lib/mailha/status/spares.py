@@ -33,6 +33,8 @@ def describe(
     contact = spare.contact_with(settings, recorded)
     state = contact.state
     copy = f"copy {duration(now - contact.copied)} old" if contact.copied else "no complete copy"
+    if contact.unsettled:
+        copy += f", but {contact.unsettled} kept changing"
     proof = f"last proof {when(state.proved, now)}" if state.proved else "no proof yet"
     if state.proof_failure:
         proof = "the last proof has failed"
@@ -58,6 +60,8 @@ def _find(settings: SpareSettings, contact: SpareContact, now: float) -> list[Fi
         found = f"the spare {host} has got no complete copy for {duration(age)}"
         if contact.failure:
             found += f": {contact.failure}"
+        elif contact.is_running:
+            found += f": the one that began at {when(contact.begun, now)} has not ended"
         why = "If this site is lost, newer mail is lost too."
         remedy = "fix the cause, and run 'mailha spare --copy' on the active node"
         findings.append(Finding(catalog.SPARE_OLD, finding.WARNING, found, why, remedy))
@@ -68,4 +72,17 @@ def _find(settings: SpareSettings, contact: SpareContact, now: float) -> list[Fi
         why = "It may be unable to serve when this site is lost."
         remedy = f"on {host}: fix the cause, and run 'mailha spare --prove'"
         findings.append(Finding(catalog.SPARE_UNPROVEN, finding.WARNING, found, why, remedy))
-    return findings
+    return [*findings, *_find_degraded(host, contact)]
+
+
+def _find_degraded(host: str, contact: SpareContact) -> list[Finding]:
+    problems = []
+    for name, reason in contact.failed_dumps.items():
+        found = f"the spare {host} gets the mail, but no dump of {name}: {reason}"
+        why = "That database may not start there."
+        problems.append((found, why, "fix the cause, and run 'mailha spare --copy'"))
+    if contact.other_release:
+        found = f"the spare {host} has mailha {contact.other_release}, unlike the pair"
+        why = "It gets its copies, but may not repair and test them as this release does."
+        problems.append((found, why, "install the same mailha on both nodes and on the spare"))
+    return [Finding(catalog.SPARE_DEGRADED, finding.WARNING, *problem) for problem in problems]

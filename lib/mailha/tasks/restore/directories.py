@@ -13,14 +13,6 @@ from mailha.sync import safe_paths
 from mailha.tasks.restore.extracted import BEFORE, LOST_AND_FOUND
 from mailha.tasks.restore.record import RestoreRecord
 
-_DATABASE_FILES = ("mysql/user.frm", "mysql.ibd", "PG_VERSION")
-"""One of these is in the data directory of MariaDB, MySQL or PostgreSQL."""
-
-
-def is_database(directory: str) -> bool:
-    """Return True if a database would treat a new subdirectory as a part of its data."""
-    return any(os.path.exists(f"{directory}/{name}") for name in _DATABASE_FILES)
-
 
 def own_name(record: RestoreRecord, disk: str, name: str) -> str:
     """Return the path of one of the restore's own directories, relative to its disk."""

@@ -18,6 +18,7 @@ from mailha.node import mounts, space
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY
 from mailha.pair.node import Node, local
+from mailha.products.database_servers import is_database
 from mailha.services.data import MIN_FREE
 from mailha.site.places import is_within
 from mailha.steps.step import Step
@@ -44,8 +45,8 @@ def new_place(
     disk = mounts.mounts(machine).find(source).mount_point
     staying = {*spared, *own_files(machine, [path], generation.NAME)}
     below = sorted(name for name in staying if name.startswith(f"{path}/"))
-    is_database = any(map(directories.is_database, (source, copy or source)))
-    return DataPlace(path, path, disk, source, below, is_database and source == disk)
+    has_database = any(map(is_database, (source, copy or source)))
+    return DataPlace(path, path, disk, source, below, has_database and source == disk)
 
 
 def has_data(point: str) -> bool:

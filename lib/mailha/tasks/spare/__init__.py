@@ -4,6 +4,7 @@
 On the pair:
 plan        make a machine the spare, and undo that
 sending     send a copy; mailha-watch.timer starts that on the active node
+transfer    the passes of rsync; `changes` and `snapshot` serve them
 
 On the spare:
 receiving   the only command that the pair's key can run

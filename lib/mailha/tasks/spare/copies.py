@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import calendar
 import contextlib
+import errno
 import os
 import re
 import time
@@ -20,7 +21,7 @@ from mailha.common import errors
 from mailha.node import space
 from mailha.node.files import sync_directory
 from mailha.node.machine import Machine
-from mailha.pair.copying import COPY_TIMEOUT
+from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY
 from mailha.pair.node import local
 from mailha.site.backup import layout
 from mailha.site.spare import STATE_DIRECTORY
@@ -32,13 +33,16 @@ MIRROR, SCRATCH = f"{DIRECTORY}/mirror", f"{DIRECTORY}/scratch"
 
 LOCK = f"{STATE_DIRECTORY}/copies.lock"
 
-RSYNC = ["rsync", "-aHAXS", "--numeric-ids", "--modify-window=-1"]
+RSYNC = ["rsync", *EXACT_COPY, "--modify-window=-1"]
 """Times are compared in nanoseconds, because an index can change twice within a second."""
 
 KEPT_DAYS = 3
 """The first copy of each of so many days is kept, as well as the two newest copies."""
 
 FULL_PERCENT = 90
+
+MAX_LINKS = 60000
+"""A file with more names is near the limit of ext4 and Btrfs."""
 
 _TIME_FORMAT, _NAME = "%Y-%m-%d-%H%M%S", r"\d{4}-\d\d-\d\d-\d{6}"
 
@@ -109,15 +113,26 @@ def store(machine: Machine, needed: Collection[str]) -> None:
                 _rename(machine, f"{DIRECTORY}/{old}", SCRATCH)
                 _delete(machine, SCRATCH)
             _delete_former_paths(machine, source)
-            links = [f"--link-dest={machine.root}{DIRECTORY}/{newest}" for newest in older[-1:]]
-            paths = [f"{machine.root}{source}/", machine.root + SCRATCH]
-            reply = local(machine).attempt([*RSYNC, *links, "--", *paths], timeout=COPY_TIMEOUT)
-            if reply.code:
-                _delete(machine, SCRATCH)
-                cause = errors.one_line(reply.stderr.partition("\n")[0])
-                raise errors.Failed(f"cannot store the copy in {DIRECTORY}: {cause}")
+            _copy_to_scratch(machine, source, older)
             _rename(machine, SCRATCH, f"{DIRECTORY}/{name}")
         _rename(machine, source, MIRROR)
+
+
+def _copy_to_scratch(machine: Machine, source: str, older: list[str]) -> None:
+    node, scratch = local(machine), machine.root + SCRATCH
+    links = [f"--link-dest={machine.root}{DIRECTORY}/{newest}" for newest in older[-1:]]
+    paths = ["--", f"{machine.root}{source}/", scratch]
+    reply = node.attempt([*RSYNC, *links, *paths], timeout=COPY_TIMEOUT)
+    if os.strerror(errno.EMLINK) in reply.stderr:
+        # An attachment can have thousands of names in each copy. This copy then gets its own file.
+        crowded = ["-type", "f", "-links", f"+{MAX_LINKS}"]
+        found = node.run(["find", scratch, *crowded, "-print0"], timeout=COPY_TIMEOUT)
+        node.run(["xargs", "-0r", "rm"], stdin=found, timeout=COPY_TIMEOUT)
+        reply = node.attempt([*RSYNC, "--delete", *paths], timeout=COPY_TIMEOUT)
+    if reply.code:
+        _delete(machine, SCRATCH)
+        cause = errors.one_line(reply.stderr.partition("\n")[0])
+        raise errors.Failed(f"cannot store the copy in {DIRECTORY}: {cause}")
 
 
 def kept(names: Collection[str]) -> set[str]:

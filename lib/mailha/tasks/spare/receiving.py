@@ -12,8 +12,9 @@ import os
 from dataclasses import dataclass, replace
 from typing import NoReturn
 
+import mailha
 from mailha.common import errors
-from mailha.node import documents
+from mailha.node import documents, stalls
 from mailha.node.commands import ENVIRONMENT
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
@@ -22,7 +23,7 @@ from mailha.services.contents import RESTORED
 from mailha.site.spare import RUN_DIRECTORY, STATE_DIRECTORY, SpareState
 from mailha.steps import units
 from mailha.sync import peers
-from mailha.tasks import arguments
+from mailha.tasks import arguments, unit
 from mailha.tasks.spare import copies, proof
 
 STATE, BEGIN, FINISH, LEAVE = "state", "begin", "finish", "leave"
@@ -150,7 +151,13 @@ def state(machine: Machine) -> SpareState:
     """Return what the pair is told."""
     is_busy = bool(units.running(local(machine), [STORE_UNIT, proof.UNIT]))
     record = proof.read(machine)
-    return SpareState(record.proved, record.failure, is_busy, is_serving(machine))
+    workers = [process.pid for process in machine.processes.find_named(["rsync", "rm"])]
+    reply = SpareState(record.proved, record.failure, is_busy, is_serving(machine))
+    reply.release, reply.work = mailha.__version__, stalls.work_of(machine, workers)
+    if machine.files.is_locked(proof.LOCK):
+        with contextlib.suppress(errors.Failed):
+            reply.activity = machine.files.text(unit.LOG).strip().rpartition("\n")[2]
+    return reply
 
 
 def store_and_prove(machine: Machine) -> None:

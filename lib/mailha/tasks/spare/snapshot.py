@@ -1,0 +1,170 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Copy the changed files of each directory as they were at one moment, while they are in use.
+
+An index, its log and its cache make sense only together, and so do a database and its journal. A
+program can recover them from any single moment, as it does after a power cut. rsync needs too long
+for that, but a local copy needs milliseconds. It is repeated until no file has changed meanwhile.
+No lock is taken, so no program waits.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import stat
+from typing import Callable, Iterable, Iterator, Sequence
+
+from mailha.node.machine import Machine
+from mailha.products.database_servers import is_database
+from mailha.site.places import is_within
+from mailha.sync import safe_paths
+from mailha.sync.selection import ancestors
+from mailha.tasks.spare.changes import SIDE_FILES
+
+PATIENCE = 10.0
+"""Seconds in which a directory must hold still once."""
+
+MAX_SIZE = 1 << 30
+"""The most bytes that are copied from one directory."""
+
+_CLOCK_TICK = 0.02
+"""Two changes of a file within so many seconds can leave the same ctime."""
+
+_POLL_INTERVAL = 2.0
+
+_Files = dict[str, os.stat_result]
+
+
+class Snapshot:
+    """The copies below the directory `target`, at their usual paths.
+
+    tops: the paths of the site. No link below them is followed.
+    since: the files that have not changed after that time are on the spare already.
+    poll: raises if the copy must be aborted.
+    taken, unsettled: the directories that were copied, and those that could not be.
+    """
+
+    def __init__(
+        self,
+        machine: Machine,
+        tops: Sequence[str],
+        target: str,
+        since: float,
+        poll: Callable[[], None],
+    ) -> None:
+        self._clock, self._tops, self._target = machine.clock, tops, os.path.realpath(target)
+        self._since, self._poll, self._polled_at = since, poll, machine.clock.monotonic()
+        self._room = shutil.disk_usage(target).free // 2
+        self.taken: list[str] = []
+        self.unsettled: list[str] = []
+
+    def take(self, directories: Iterable[str]) -> None:
+        """Copy the changed files of some directories."""
+        # A list of folders, or a store of messages, lies above the folders. It must not be older.
+        for path in sorted(directories, key=lambda path: (-path.count("/"), path)):
+            has_dump = any(map(is_database, [path, *ancestors([path])]))
+            if has_dump or not is_within(path, self._tops):
+                continue
+            try:
+                has_settled = self._take(path)
+            except (FileNotFoundError, NotADirectoryError):
+                continue  # the later passes find a directory that was renamed
+            except OSError:
+                has_settled = False
+            (self.taken if has_settled else self.unsettled).append(path)
+
+    def _take(self, path: str) -> bool:
+        deadline = self._clock.monotonic() + PATIENCE
+        copied: _Files = {}
+        with self._opened(path) as source, contextlib.ExitStack() as on_failure:
+            self._create(path)
+            on_failure.callback(_delete, self._target + path, copied)
+            while self._clock.monotonic() < deadline:
+                self._poll_if_due()
+                quiet_since, before = self._clock.wall() - _CLOCK_TICK, _list_files(source)
+                wanted = self._wanted(before)
+                size = sum(status.st_size for status in wanted.values())
+                if size > min(MAX_SIZE, self._room):
+                    break
+                # A program can set the mtime to the future.
+                if all(min(s.st_mtime, s.st_ctime) < quiet_since for s in wanted.values()):
+                    _update(source, self._target + path, copied, wanted)
+                    if _has_held_still(before, _list_files(source)):
+                        self._room -= size
+                        on_failure.pop_all()
+                        return True
+                self._clock.sleep(_CLOCK_TICK / 4)
+        return False
+
+    def _wanted(self, files: _Files) -> _Files:
+        """Return the changed files, and each side file: the spare deletes those that it lacks."""
+        wanted = {}
+        for name, status in files.items():
+            if status.st_ctime > self._since or name.endswith(SIDE_FILES):
+                wanted[name] = status
+        return wanted
+
+    @contextlib.contextmanager
+    def _opened(self, path: str) -> Iterator[str]:
+        """Yield a name for a directory of the site, or above it, that no user can redirect."""
+        top = min((top for top in self._tops if is_within(path, [top])), default=path)
+        with safe_paths.parent(top, f"{path.removeprefix(top)}/.") as (directory, _):
+            yield f"/proc/self/fd/{directory}"
+
+    def _create(self, path: str) -> None:
+        """Create a directory and its parents. rsync gives their owners and modes to the spare."""
+        for part in sorted({path, *ancestors([path])} - {""}):
+            if not os.path.isdir(self._target + part):
+                with self._opened(part) as source:
+                    _clone(f"{source}/.", self._target + part)
+
+    def _poll_if_due(self) -> None:
+        if self._clock.monotonic() - self._polled_at >= _POLL_INTERVAL:
+            self._poll()
+            self._polled_at = self._clock.monotonic()
+
+
+def _list_files(directory: str) -> _Files:
+    files = {}
+    for name in os.listdir(directory):
+        with contextlib.suppress(FileNotFoundError):
+            status = os.lstat(f"{directory}/{name}")
+            if stat.S_ISREG(status.st_mode):
+                files[name] = status
+    return files
+
+
+def _version(status: os.stat_result | None) -> tuple[int, ...]:
+    return (status.st_ino, status.st_size, status.st_mtime_ns) if status else ()
+
+
+def _has_held_still(before: _Files, after: _Files) -> bool:
+    """Return True if no file was changed or replaced. Messages may have come and gone."""
+    for name in {*before, *after}:
+        is_compared = (name in before and name in after) or name.endswith(SIDE_FILES)
+        if is_compared and _version(before.get(name)) != _version(after.get(name)):
+            return False
+    return True
+
+
+def _update(source: str, target: str, copied: _Files, wanted: _Files) -> None:
+    """Make the copies in `target`, which `copied` lists, those of the wanted files."""
+    outdated = [name for name in copied if _version(copied[name]) != _version(wanted.get(name))]
+    _delete(target, outdated)
+    for name in outdated:
+        del copied[name]
+    for name in wanted.keys() - copied.keys():
+        with contextlib.suppress(FileNotFoundError):
+            _clone(f"{source}/{name}", f"{target}/{name}")
+            copied[name] = wanted[name]
+
+
+def _clone(source: str, target: str) -> None:
+    with safe_paths.parent("", target) as (directory, name):
+        safe_paths.clone(source, directory, name)
+
+
+def _delete(directory: str, names: Iterable[str]) -> None:
+    for name in names:
+        os.unlink(f"{directory}/{name}")

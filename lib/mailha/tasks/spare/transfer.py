@@ -1,0 +1,207 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The transfer of one copy, from files that are in use.
+
+1. One pass sends everything, and deletes what the site no longer has. It misses a message that
+   moves from a directory that it has not read yet to one that it has read.
+2. Passes that delete no message send what has changed meanwhile, before and after the dumps. So a
+   message that has left the queue for a database is in the dump, and the files to which the dump
+   refers follow it.
+3. A snapshot brings the files of each directory that has changed again from one moment.
+4. The last passes only add files. An index says that a message has left only if that happened
+   before them, so they find its file. They are repeated while a file keeps moving.
+
+The description lists the directories that have changed, and the restore repairs their folders.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from typing import Callable, Sequence
+
+from mailha.common import errors
+from mailha.node import documents, stalls
+from mailha.node.commands import ENVIRONMENT, describe_exit
+from mailha.node.machine import Machine
+from mailha.pair.copying import FILES_VANISHED
+from mailha.site.backup import layout
+from mailha.site.backup.layout import DatabaseDump
+from mailha.site.spare import RUN_DIRECTORY
+from mailha.status.gather import View
+from mailha.steps.runner import Reporter
+from mailha.tasks import description, saving
+from mailha.tasks.description import Description
+from mailha.tasks.spare import changes, copies, receiving
+from mailha.tasks.spare.changes import Changes
+from mailha.tasks.spare.snapshot import Snapshot
+
+CLEANUP_UNIT = "mailha-spare-copy"
+
+DUMPS = f"{os.path.dirname(layout.DIRECTORY)}/spare-dumps"
+"""The nightly backup has its own directory, so both can run at the same time."""
+
+MIRROR = f"spare::{receiving.MODULE}"
+"""rsync's name for the spare's mirror. The options of ssh name the host."""
+
+MAX_ADDING_PASSES = 8
+
+MACHINE_FACTS = f"{RUN_DIRECTORY}/description.json"
+MAX_FACTS_AGE = 3600.0
+
+_FACTS_SOURCES = ("/etc", "/var/lib/dpkg", "/var/lib/rpm/")
+"""After a change in one of these, the machine is described again."""
+
+_PARTIAL_TRANSFER = 23
+"""rsync's exit code if it cannot read a file, which may have been truncated meanwhile."""
+
+_TIMESTAMP_STEP = 1.0
+
+
+class SpareCopy(saving.Backup):
+    """One copy. Like a backup, it ends as soon as the cluster needs the disk.
+
+    ssh: the command that logs in to the spare.
+    spare_work: see stalls.Watch.
+    """
+
+    def __init__(
+        self,
+        machine: Machine,
+        view: View,
+        ssh: Sequence[str],
+        spare_work: Callable[[], int | None],
+        say: Reporter,
+    ) -> None:
+        resources = layout.resources(view.situation.cib, view.service.server)
+        plan = saving.plan_backup(machine, view, resources, stop=False)
+        databases = []
+        for database in plan.databases:
+            databases.append(database._replace(file=f"{DUMPS}/{os.path.basename(database.file)}"))
+        plan = plan._replace(databases=databases, ban="", unit=CLEANUP_UNIT, directory=DUMPS)
+        super().__init__(machine, plan, say)
+        self._view, self._ssh, self._spare_work = view, ssh, spare_work
+        # No restore uses what another one has set aside, and it is as large as the site.
+        self._paths = []
+        for path in plan.described.paths:
+            if path != layout.DIRECTORY and not os.path.basename(path).startswith(
+                layout.OF_RESTORE
+            ):
+                self._paths.append(path)
+        plan.described.paths = [*self._paths, layout.DIRECTORY]
+        self._changed: set[str] = set()
+
+    def transfer(self) -> Description:
+        """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt."""
+        described = self._description
+        with self.running():
+            since = self._now()
+            self._rsync(["--relative", "--delete", "--", *self._paths])
+            self._describe_machine()
+            if self._plan.databases:
+                since = self._send_changes(since)
+                self.dump_databases(only_needed_must_succeed=True)
+            since = self._send_changes(since)
+            if directories := self._search(since).directories:
+                unsettled = self._send_snapshot(directories, since)
+                described.unsettled = sorted({*unsettled, *self._add_files(since)})
+            described.changed = sorted(self._changed)
+            description.write(self._machine, described, DUMPS)
+            self._rsync(["--delete", "--", f"{DUMPS}/"], target=layout.DIRECTORY)
+        for path in described.unsettled:
+            self._say(f"warning: {errors.printable(path)} kept changing during the copy")
+        return described
+
+    def _describe_machine(self) -> None:
+        """Add the packages and the firewalls. That takes seconds, so the result is kept."""
+        machine, described = self._machine, self._description
+        known = documents.read(machine, MACHINE_FACTS, Description)
+        if known and 0 <= described.time - known.time < MAX_FACTS_AGE:
+            search = ["find", *_FACTS_SOURCES, "-newerct", f"@{known.time - _TIMESTAMP_STEP:.3f}"]
+            if not self.capture([*search, "-print", "-quit"], ENVIRONMENT).stdout:
+                for name in description.OF_MACHINE:
+                    setattr(described, name, getattr(known, name))
+                return
+        gaps: list[str] = []
+        description.add_machine(machine, self._view, self._plan.site, described, gaps.append)
+        for gap in gaps:
+            self._say(f"warning: {gap}")
+        if not gaps:
+            documents.write(machine, MACHINE_FACTS, described)
+
+    def _now(self) -> float:
+        """Return a time that is before the ctime of each later change."""
+        return self._machine.clock.wall() - _TIMESTAMP_STEP
+
+    def _search(self, since: float) -> Changes:
+        # find fails if a file has vanished. Its parent has then changed.
+        found = changes.parse(self.capture(changes.search(self._paths, since), ENVIRONMENT).stdout)
+        self._changed |= found.directories
+        return found
+
+    def _send_changes(self, since: float) -> float:
+        """Send what has changed. Return the time from which changes may be missing."""
+        begun = self._now()
+        self._send_below(self._search(since), "--delete", changes.deleting_side_files())
+        return begun
+
+    def _send_snapshot(self, directories: set[str], since: float) -> list[str]:
+        """Send the files of each directory from one moment. Return those for which that fails."""
+        target = f"{DUMPS}/snapshot"
+        self._machine.files.make_directory(target)
+        snapshot = Snapshot(self._machine, self._paths, target, since, self._check)
+        snapshot.take(directories)
+        if snapshot.taken:
+            # A torn file on the spare can have the size and the time of the whole one.
+            options = ["--ignore-times", "--omit-dir-times", "--delete", "--", f"{target}/"]
+            self._rsync(options, changes.deleting_side_files(snapshot.taken))
+        shutil.rmtree(target)
+        return snapshot.unsettled
+
+    def _add_files(self, since: float) -> set[str]:
+        """Send the files that the spare lacks. Return the directories of those that escape."""
+        moving: changes.Places = {}
+        for number in range(MAX_ADDING_PASSES):
+            begun, found = self._now(), self._search(since)
+            moving = found.moved(moving) if number else found.places
+            self._send_below(found, "--ignore-existing", changes.without_side_files())
+            # The first search, too, can miss a file that is moving. So a second pass always runs.
+            if number and not moving:
+                break
+            since = begun
+        return {os.path.dirname(min(paths)) for paths in moving.values()}
+
+    def _send_below(self, found: Changes, option: str, rules: list[str]) -> None:
+        """Send what was found, and all below it, because a directory may have been renamed."""
+        if found.places:
+            options = ["--relative", option, "--out-format=/%n", "--", *self._paths]
+            output = self._rsync(options, [*rules, *changes.only_below(found.paths)])
+            self._changed |= changes.sent_directories(output)
+
+    def _rsync(
+        self, arguments: Sequence[str], rules: Sequence[str] = (), target: str = ""
+    ) -> bytes:
+        command = [*copies.RSYNC, "--one-file-system", f"--timeout={receiving.SILENCE_TIMEOUT}"]
+        # On the spare, Dovecot would wait two minutes for such a lock.
+        command += ["--rsh", shlex.join(self._ssh), "--exclude=dovecot*.lock"]
+        command += ["--from0", "--filter=merge -", *arguments, f"{MIRROR}{target}/"]
+        stdin = os.fsencode("\0".join(rules))
+        result = self.capture(command, ENVIRONMENT, stdin)
+        output = result.stdout
+        if result.code == _PARTIAL_TRANSFER:
+            result = self.capture(command, ENVIRONMENT, stdin)
+            output += result.stdout
+        if result.code not in (0, FILES_VANISHED):
+            lines = [line for line in result.stderr.splitlines() if b"has vanished" not in line]
+            cause = os.fsdecode(lines[0]) if lines else f"rsync {describe_exit(result.code)}"
+            raise errors.Failed(errors.printable(cause))
+        return output
+
+    def _observer(self, command: Sequence[str]) -> saving.Observer:
+        if command[0] == "rsync":
+            return stalls.Watch(self._machine, "rsync", self._spare_work).observe
+        what = "the search for changes" if command[0] == "find" else "the dump of a database"
+        return stalls.Watch(self._machine, what).observe
+
+    def _dump_failure(self, database: DatabaseDump) -> tuple[str, str]:
+        return "no copy was made", "fix the cause"
