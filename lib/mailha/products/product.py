@@ -24,6 +24,7 @@ from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
 from mailha.products.counters import CounterFile, DatabaseCounters
+from mailha.products.mail_store import MailStore
 from mailha.services.service import Service
 
 
@@ -273,6 +274,11 @@ class Product:
     def database_counters(self, resources: Sequence[Resource]) -> DatabaseCounters | None:
         """Return the counters that `mailha restore` raises in the database of its resources."""
         return None
+
+    def mail_stores(self, machine: Machine, resources: Sequence[Resource],
+                    restored: Collection[str]) -> Sequence[MailStore]:
+        """Return what repairs and opens its folders after a restore of some directories."""
+        return []
 
     # What `mailha setup` needs to know about the existing mail server
 

@@ -13,8 +13,9 @@ from mailha.node.systemd import Unit
 from mailha.products.bluemind import configuration, group, profile, units
 from mailha.products.bluemind.agent import AGENT
 from mailha.products.bluemind.counters import BluemindCounters
-from mailha.products.cyrus import index_repair
+from mailha.products.cyrus import index_repair, mail_store
 from mailha.products.cyrus.product import storage
+from mailha.products.mail_store import MailStore
 from mailha.products.product import MailboxState, ManagedResource, Primitive, Product, Volume
 
 BM_INI = f"{profile.CONFIGURATION_DIRECTORY}/{configuration.NAME}"
@@ -58,6 +59,12 @@ class BluemindProduct(Product):
     def database_counters(self, resources: Sequence[Resource]) -> BluemindCounters:
         """Return the counters in its PostgreSQL."""
         return BluemindCounters()
+
+    def mail_stores(self, machine: Machine, resources: Sequence[Resource],
+                    restored: Collection[str]) -> Sequence[MailStore]:
+        """Return its Cyrus. BlueMind 5 has its folders in PostgreSQL."""
+        release = profile.of_release(self.installed_version(machine, PACKAGE_QUERY_TIMEOUT).release)
+        return mail_store.stores(machine, resources, restored) if release.first < (5, 0) else []
 
     def databases(self, machine: Machine) -> list[str]:
         """Return the data directory of BlueMind's PostgreSQL server."""

@@ -14,6 +14,7 @@ config_reader                 reads those files without blocking on a dead disk
 mailboxes, index              the mailbox list; the index file of a mailbox
 damaged_mailboxes             finds mailboxes damaged by a power cut
 index_repair                  repairs those mailboxes
+mail_store                    repairs and opens the mailboxes after a restore
 upgrade                       finds mailboxes that the upgrade to Cyrus 3.6 drops
 master, saslauthd             the master process; the password daemon
 profile                       the names and paths of Cyrus's programs and files

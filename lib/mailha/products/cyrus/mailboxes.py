@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import pwd
+import re
 import shlex
 from typing import NamedTuple, Sequence
 
@@ -28,6 +29,9 @@ BATCH_SIZE = 2000
 """Maximum number of mailboxes in one command. A name is at most 490 bytes long, and Linux allows a
 command line of 2 MB.
 """
+
+_TOMBSTONE = re.compile(r'(?m)^(?:"(.+?)": .*?"mbtype": "\w+d\w*", "acl|(.+?)\t16 )')
+"""The line of a mailbox that no longer exists, in either format of 'ctl_mboxlist -d'."""
 
 
 class Mailbox(NamedTuple):
@@ -59,6 +63,8 @@ class MailboxList:
         self.imapd: Imapd = config_reader.read_imapd(machine, self.configuration, DISK_TIMEOUT)
         self._deadline = machine.clock.monotonic() + seconds
         self._separator = ""
+        self.has_unique_ids = False
+        """After by_directory(): True if the list has the format of Cyrus 3.6 or later."""
 
     def partitions(self) -> list[str]:
         """Return every directory that holds messages, indexes or archived messages."""
@@ -89,6 +95,20 @@ class MailboxList:
                 or self.run("mbpath", *options, "--", *batch, may_refuse=True)
             directories += output.splitlines()
         return directories
+
+    def by_directory(self) -> dict[str, str]:
+        """Return internal names by the real path of their index directory. Raises errors.Failed."""
+        output = self.run("ctl_mboxlist", "-d")
+        self.has_unique_ids = output.startswith("{")
+        deleted = {match[1] or match[2] for match in _TOMBSTONE.finditer(output)}
+        return self._locate([name for name in names(output) if name not in deleted])
+
+    def _locate(self, listed: Sequence[str]) -> dict[str, str]:
+        directories = self.directories([self.external(name) for name in listed])
+        if len(directories) in (0, len(listed)):
+            return {os.path.realpath(path): name for path, name in zip(directories, listed)}
+        half = len(listed) // 2     # the output does not show which names were skipped
+        return {**self._locate(listed[:half]), **self._locate(listed[half:])}
 
     def indexes(self, mailboxes: Sequence[str]) -> list[str]:
         """Return the index directories of the mailboxes.
@@ -139,7 +159,7 @@ class MailboxList:
             self._separator = "/" if is_set else "."
         return self._separator == "/"
 
-    def run(self, name: str, *arguments: str, may_refuse: bool = False) -> str:
+    def run(self, name: str, *arguments: str, may_refuse: bool = False, stdin: str = "") -> str:
         """Run a Cyrus command as the owner of the data, and return its output.
 
         may_refuse: if True, return the output even if the command exits with an error.
@@ -150,6 +170,7 @@ class MailboxList:
         try:
             return self._machine.children.run(
                 [self._program(name), "-C", self.configuration, *arguments],
+                stdin=os.fsencode(stdin),
                 timeout=max(0.1, self._deadline - self._machine.clock.monotonic()),
                 environment=environment, accept=range(256) if may_refuse else (0,)
                 ).stdout.decode("utf-8", "surrogateescape")

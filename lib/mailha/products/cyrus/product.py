@@ -5,19 +5,20 @@ from __future__ import annotations
 
 from typing import Collection, Iterable, Sequence
 
-from mailha.cluster.cib import Cib, all_resources
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
-from mailha.products.cyrus import (config_reader, index_repair, master, saslauthd, storage_agent,
-                                   upgrade, validation)
+from mailha.products.cyrus import (config_reader, index_repair, mail_store, master, saslauthd,
+                                   storage_agent, upgrade, validation)
 from mailha.products.cyrus.agent import AGENT
 from mailha.products.cyrus.group import NAME
 from mailha.products.cyrus.imapd import SASLDB
 from mailha.products.cyrus.index import COUNTER_FILE
 from mailha.products.cyrus.profile import CONFIGURATION, PROGRAM_DIRECTORIES, SERVICES, USER, unit
+from mailha.products.mail_store import MailStore
 from mailha.products.product import (Accounts, MailboxState, ManagedResource, Primitive, Product,
                                      Volume, operations, validation_call)
 from mailha.services.service import Service
@@ -107,6 +108,11 @@ class CyrusProduct(Product):
                   ) -> dict[str, MailboxState]:
         """Return the damaged and repaired mailboxes of each Cyrus instance running on this node."""
         return index_repair.states(machine, cib, self.type, unknown)
+
+    def mail_stores(self, machine: Machine, resources: Sequence[Resource],
+                    restored: Collection[str]) -> Sequence[MailStore]:
+        """Return each instance that is running here."""
+        return mail_store.stores(machine, resources, restored)
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:

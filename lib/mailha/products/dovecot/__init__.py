@@ -12,6 +12,7 @@ userdb       queries the user database as LMTP does
 limits       asks the master which services are full
 doveadm      lists users and their messages
 counters     raises the UIDs of the folders after a restore
+mail_store   repairs and opens the folders after a restore
 profile      the unit and the programs
 product      data for the administrator's commands
 config_sync  what config-sync replicates

@@ -15,13 +15,13 @@ TIMEOUT = 1800.0
 
 def list_users(machine: Machine) -> list[str]:
     """Return all users; [] if the user database cannot list them."""
-    return _run(machine, "user", "*").split()
+    return run(machine, "user", "*").split()
 
 
 def count_messages(machine: Machine, users: Sequence[str]) -> dict[str, int]:
     """Return each user's message count."""
     counts = dict.fromkeys(users, 0)
-    for line in _run(machine, "-f", "tab", "mailbox", "status", "-A", "messages", "*").splitlines():
+    for line in run(machine, "-f", "tab", "mailbox", "status", "-A", "messages", "*").splitlines():
         user, *_, number = line.split("\t")
         if user in counts and number.isdigit():
             counts[user] += int(number)
@@ -30,14 +30,14 @@ def count_messages(machine: Machine, users: Sequence[str]) -> dict[str, int]:
 
 def fetch_headers(machine: Machine, user: str, subject: str) -> list[str]:
     """Return the headers of a user's messages from the last two days with the given subject."""
-    output = _run(machine, "fetch", "-u", user, "hdr", "savedsince", "2d", "subject", subject)
+    output = run(machine, "fetch", "-u", user, "hdr", "savedsince", "2d", "subject", subject)
     return re.split(r"^\f?hdr:\n", output, flags=re.MULTILINE)[1:]
 
 
-def _run(machine: Machine, *arguments: str) -> str:
+def run(machine: Machine, *arguments: str, stdin: str = "") -> str:
     """Return the output of doveadm, ignoring its exit code.
 
     doveadm reports failure even if just one user has no home directory.
     """
     return os.fsdecode(machine.children.run(["doveadm", *arguments], timeout=TIMEOUT,
-                                            accept=range(256)).stdout)
+                                            stdin=os.fsencode(stdin), accept=range(256)).stdout)

@@ -4,18 +4,20 @@
 from __future__ import annotations
 
 import re
-from typing import Sequence
+from typing import Collection, Sequence
 
-from mailha.cluster.cib import Cib
+from mailha.cluster.cib import Cib, Resource
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.dovecot import counters, doveconf
 from mailha.products.dovecot.agent import AGENT
 from mailha.products.dovecot.doveconf import Settings
+from mailha.products.dovecot.mail_store import DovecotStore
 from mailha.products.dovecot.mailserver import disk_of
 from mailha.products.dovecot.profile import NAME, SERVICE
 from mailha.products.dovecot.validation import dangers
+from mailha.products.mail_store import MailStore
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.product import Accounts, ManagedResource, Product
 
@@ -46,6 +48,11 @@ class DovecotProduct(Product):
         """Return the settings that can cause mail to be lost."""
         return [(setting, damage, "remove it from Dovecot's configuration")
                 for setting, damage in dangers(_settings(machine, TIMEOUT))]
+
+    def mail_stores(self, machine: Machine, resources: Sequence[Resource],
+                    restored: Collection[str]) -> Sequence[MailStore]:
+        """Return the running Dovecot."""
+        return [DovecotStore(machine)]
 
     def needed(self, machine: Machine) -> Sequence[Product]:
         """Return MariaDB if it stores the users and runs on the same machine."""

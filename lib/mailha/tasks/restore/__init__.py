@@ -7,6 +7,7 @@ directories     the restore's own directories on each disk
 places          exchange the contents of the data directories
 databases       load the dumps
 counters        raise the UIDs and file numbers of the restored mail
+repair          repair and test the folders whose files were in use
 queues          hold, copy and release queued messages
 on_pair         the checks and steps for a running pair
 on_machine      the same for a fresh machine, with software, isolation and address

@@ -93,6 +93,13 @@ def steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
     return planned
 
 
+def directories_in(saved: ExtractedBackup) -> Iterator[str]:
+    """Yield the usual path of each directory in the backup that has a file with counters."""
+    for path in filter(saved.has, saved.facts.points):
+        for folder, _ in _find(DataPlace(path, path, "", ""), saved.directory + path, []):
+            yield path + folder
+
+
 def _warning(problem: str) -> str:
     return (
         f"warning: {problem}. New messages may get numbers that the mail programs already know, "

@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Repair and open the folders of a Dovecot that was copied while it ran.
+
+Only sdbox and mdbox can lose mail without the repair. Dovecot compares a Maildir or an mbox with
+its index by itself, but the first access may fail.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+from pathlib import PurePath
+from typing import Collection, Iterable, Iterator
+
+from mailha.common import errors
+from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
+from mailha.products.counters import opened
+from mailha.products.dovecot import doveadm
+from mailha.products.mail_store import OpenedFolders
+
+LOG, MAP_LOG = "dovecot.index.log", "dovecot.map.index.log"
+
+ATTEMPTS = 3
+"""force-resync gives up when it finds an index that does not fit its log, but corrects that."""
+
+_INBOX = re.compile(r"(/mailboxes/[^/]+(/dbox-Mails)?|/\.?INBOX)$")
+"""What the path of an INBOX adds to the directory that has all folders of its user."""
+
+_USER = re.compile(r"\w[\w.+@-]*")
+
+
+class DovecotStore:
+    """The running Dovecot; see MailStore."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._guessed: set[str] = set()
+
+    def repair(self, directories: Collection[str]) -> list[str]:
+        """Rebuild the indexes of the users who own these directories."""
+        owners = {path: self._owner(path) for path in sorted(directories) if _is_folder(path)}
+        ownerless = [path for path, user in owners.items() if not user and _dbox_format(path)]
+        before = {path: _last_change(path) for path in ownerless}
+        # With mdbox, each folder of a force-resync rebuilds all folders of its user.
+        has_mdbox = {user for path, user in owners.items() if _dbox_format(path) == "mdbox"}
+        problems = []
+        for user in sorted(set(owners.values()) - {""}):
+            if error := self._resync(user, "INBOX" if user in has_mdbox else "*"):
+                problems.append(f"cannot repair the mailbox of {user}: {error}")
+        # These are in a user's second namespace, or public, and then any user reaches them.
+        untried = set(self._roots.values()) if ownerless else set()
+        anyone = min(untried, default="")
+        for path in ownerless:
+            for user in (*_names_in(path), anyone):
+                if user in untried and _last_change(path) == before[path]:
+                    untried.remove(user)
+                    self._resync(user, "*")
+            if _last_change(path) == before[path]:
+                problems.append(
+                    f"the index in {path} was not rebuilt; if it has a user, run "
+                    "\"doveadm force-resync -u USER '*'\""
+                )
+        return problems
+
+    def open(self, directories: Collection[str]) -> OpenedFolders:
+        """Open all folders of the users who own these directories, and read each last header."""
+        number, damaged = 0, []
+        for user in sorted({self._owner(path) for path in directories if _is_folder(path)} - {""}):
+            if error := self._fails("fetch", "-u", user, "hdr", "*"):
+                damaged.append(f"a folder of {user} ({error})")
+            else:
+                status = ["-f", "tab", "mailbox", "status", "-u", user, "uidvalidity", "*"]
+                number += len(doveadm.run(self._machine, *status).splitlines()[1:])
+        return OpenedFolders(number, damaged)
+
+    def name(self, directory: str) -> str:
+        """Return the user who owns a directory."""
+        user = self._owner(directory)
+        return user and f"the mailbox of {user}"
+
+    def _resync(self, user: str, folders: str) -> str:
+        for _ in range(ATTEMPTS):
+            if not (error := self._fails("force-resync", "-u", user, folders)):
+                break
+        return error
+
+    def _fails(self, *arguments: str) -> str:
+        """Run doveadm. Return its first error if it fails, which names the folder."""
+        try:
+            self._machine.children.run(["doveadm", *arguments], timeout=doveadm.TIMEOUT)
+        except ChildFailed as error:
+            first = re.search(r"(?:Error|Fatal|Panic): (.*)", os.fsdecode(error.stderr))
+            return first[1] if first else error.reason
+        return ""
+
+    @functools.cached_property
+    def _roots(self) -> dict[str, str]:
+        """The user of each directory with folders or indexes."""
+        if error := self._fails("service", "status"):
+            raise errors.Failed(f"Dovecot does not answer: {error}", remedy="see its journal")
+        return self._ask_roots(doveadm.list_users(self._machine))
+
+    def _ask_roots(self, users: Iterable[str]) -> dict[str, str]:
+        roots = {}
+        for kind in ("mailbox", "index"):
+            request = ["-f", "tab", "mailbox", "path", "-F", "/dev/stdin", "-t", kind, "INBOX"]
+            output = doveadm.run(self._machine, *request, stdin="".join(f"{u}\n" for u in users))
+            for user, path in re.findall(r"(?m)^(.+)\t(/.*)$", output):
+                roots[os.path.realpath(_INBOX.sub("", path))] = user
+        return roots
+
+    def _owner(self, directory: str) -> str:
+        """Return the user of a directory, or "". Some user databases cannot list their users."""
+        paths = [directory, *map(str, PurePath(directory).parents)]
+        guesses = _names_in(directory)
+        while not (owners := [self._roots[path] for path in paths if path in self._roots]):
+            guess = next(guesses, "")
+            if not guess:
+                return ""
+            if guess not in self._guessed and self._has_directory(guess):
+                self._roots.update(self._ask_roots([guess]))
+            self._guessed.add(guess)
+        return owners[0]
+
+    def _has_directory(self, user: str) -> bool:
+        """A static user database accepts any name, and `mailbox path` would make its directory."""
+        fields = doveadm.run(self._machine, "user", user)
+        paths = re.findall(r"(?m)^(?:home\t|mail_path\t|mail\t\w+:)(/[^:\n]*)", fields)
+        return bool(paths) and all(map(os.path.isdir, paths))
+
+
+def _names_in(directory: str) -> Iterator[str]:
+    """Yield the user names that a path such as /var/vmail/example.org/anna/mdbox suggests."""
+    parts = list(filter(_USER.fullmatch, directory.split("/")))
+    for number, part in enumerate(parts):
+        yield from (f"{part}@{domain}" for domain in parts[:number] if "." in domain)
+        yield part
+
+
+def _is_folder(directory: str) -> bool:
+    """Return True for an index, and for a Maildir that an MTA delivers to."""
+    return bool(_last_change(directory)) or os.path.isdir(f"{directory}/../cur")
+
+
+def _dbox_format(directory: str) -> str:
+    """Return "mdbox", or "dbox" for sdbox, if a directory has such an index; otherwise ""."""
+    if os.path.lexists(f"{directory}/{MAP_LOG}"):
+        return "mdbox"
+    for name in (LOG.removesuffix(".log"), LOG):
+        with contextlib.suppress(OSError, ValueError), opened(f"{directory}/{name}") as file:
+            if extension := re.search(rb"(m?dbox)-hdr", file.read(1 << 16)):
+                return extension[1].decode()
+    return ""
+
+
+def _last_change(directory: str) -> int:
+    for name in (LOG, MAP_LOG):
+        with contextlib.suppress(OSError):
+            return os.lstat(f"{directory}/{name}").st_mtime_ns
+    return 0

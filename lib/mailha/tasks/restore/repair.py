@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Repair and test the folders of a backup whose files were in use; see products.mail_store.
+
+Both need the running mail server. They lower no counter, and can be repeated.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+from typing import Iterable
+
+from mailha.cluster.cib import all_resources
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.products.catalog import MAIL_SERVERS, mail_servers, of_resource
+from mailha.products.mail_store import MailStore
+from mailha.services.contents import MAILSERVER
+from mailha.tasks.restore import counters
+from mailha.tasks.restore.extracted import ExtractedBackup
+
+TITLE = "repair the folders that changed during the backup"
+
+SAMPLE_SIZE = 100
+"""The number of unchanged folders that open_folders() chooses at random."""
+
+
+def is_needed(machine: Machine, saved: ExtractedBackup) -> bool:
+    """Return False if repair() has nothing to do or to report. This needs no running server."""
+    if saved.facts.is_stopped:
+        return False
+    has_indexes = saved.facts.changed != [] and any(counters.directories_in(saved))
+    return has_indexes or bool(saved.facts.unsettled) or _has_unknown_server(saved)
+
+
+def repair(machine: Machine, saved: ExtractedBackup) -> str:
+    """Run the server's own repair on what has changed. Return the warnings.
+
+    Raises errors.Failed if the repair cannot run at all.
+    """
+    if not is_needed(machine, saved):
+        return ""
+    stores, problems = _stores(machine, saved), []
+    changed = _changed(saved)
+    for store in stores:
+        problems += store.repair(changed)
+    if _has_unknown_server(saved):
+        problems.append(
+            "mailha cannot repair the folders of this mail server, whose files were in use during "
+            "the backup; unless they are Maildirs, run its own repair, such as "
+            "\"doveadm force-resync -A '*'\""
+        )
+    unsettled = set()
+    for directory in _real(saved.facts.unsettled):
+        names = [store.name(directory) for store in stores]
+        unsettled.add(next(filter(None, names), directory))
+    for name in sorted(unsettled):
+        problems.append(f"{name} kept changing during the copy, and may be incomplete")
+    return "\n".join(f"warning: {errors.printable(problem)}" for problem in problems)
+
+
+def open_folders(machine: Machine, saved: ExtractedBackup) -> int:
+    """Open the changed folders, and a sample of the others. Return how many have opened.
+
+    Raises errors.Failed if one is damaged.
+    """
+    stores = _stores(machine, saved)
+    if not stores:
+        return 0
+    chosen = _changed(saved)
+    others = sorted(_real(counters.directories_in(saved)) - chosen)
+    chosen.update(random.sample(others, min(SAMPLE_SIZE, len(others))))
+    results = [store.open(chosen) for store in stores]
+    for result in results:
+        if result.damaged:
+            names = errors.printable(errors.join_names(result.damaged))
+            raise errors.Failed(
+                f"the mail server cannot read {names}",
+                remedy="if the pair has the same damage, repair it there",
+            )
+    return sum(result.number for result in results)
+
+
+def _stores(machine: Machine, saved: ExtractedBackup) -> list[MailStore]:
+    restored = _real(filter(saved.has, saved.facts.points))
+    stores: list[MailStore] = []
+    for product in MAIL_SERVERS:
+        if resources := list(filter(product.runs, all_resources(saved.cib))):
+            stores += product.mail_stores(machine, resources, restored)
+    return stores
+
+
+def _has_unknown_server(saved: ExtractedBackup) -> bool:
+    """Courier has only Maildirs."""
+    is_courier = any(unit.name.startswith("courier") for unit in saved.site.of_part(MAILSERVER))
+    return not is_courier and not any(map(of_resource, mail_servers(saved.cib)))
+
+
+def _changed(saved: ExtractedBackup) -> set[str]:
+    changed = saved.facts.changed
+    return _real(counters.directories_in(saved) if changed is None else changed)
+
+
+def _real(paths: Iterable[str]) -> set[str]:
+    return {os.path.realpath(path) for path in paths}
