@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The journey of a pair with four databases whose building is lost, and of its spare carol.
 
-carol is only in the network 192.0.2.0/24, which stands for the second site. She has a BMC and a
-disk of her own, because she becomes a node on the way back.
+carol has a BMC and a disk of her own, because she becomes a node on the way back.
 """
 
 from __future__ import annotations
@@ -21,6 +20,16 @@ from kept_addresses import restart
 from mailserver.sites import FOR_OFFICE, OFFICE, PASSWORD
 from mirrored import other, task
 from restoring import ARCHIVE, DIRECTORY, documented, extract, install_fresh, save
+from second_site import (
+    COPIES,
+    MOVE_TO_SECOND_SITE,
+    NODES,
+    SPARE,
+    copy_and_prove,
+    finished_copies,
+    join,
+    join_and_run,
+)
 from twonode.plan import BMC_OPERATOR, BMC_PASSWORD
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, words
@@ -30,9 +39,9 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 MANUAL = Path(__file__).resolve().parents[2] / "docs/spare.md"
 
 ANNA, BERT, PROBE = "anna@office.example", "bert@office.example", "probe@office.example"
-SPARE, SECOND_MACHINE = "192.0.2.13", "192.0.2.12"
+SECOND_MACHINE = "192.0.2.12"
 
-COPIES, KEYS = "/var/backups/mailha-spare", "/var/lib/mailha-disk/.mailha-spare"
+KEYS = "/var/lib/mailha-disk/.mailha-spare"
 
 EXTRAS = f"""
 echo '{PROBE}:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/probe::' >>/etc/dovecot/users
@@ -42,9 +51,6 @@ echo '* * * * * root touch /run/former-job' >/etc/cron.d/former
 adduser --quiet --disabled-password --gecos '' former
 adduser --quiet --disabled-password --gecos '' staying
 """
-
-MOVE_TO_SECOND_SITE = """ip address flush dev eth0; ip address flush dev eth1
-ip route add 198.51.100.0/24 dev eth2; ip route add default via 192.0.2.1"""
 
 # At each boot, the lab gives carol her old addresses.
 RENUMBER = """cd /etc/systemd; mkdir system/systemd-networkd.service.d
@@ -74,7 +80,7 @@ class Served:
 
 @pytest.fixture(scope="module")
 def lab(image):
-    options = {"mebibytes": 2048, "disks": {"second": 2048}, "nodes": ("alice", "bob", "carol")}
+    options = {"mebibytes": 2048, "disks": {"second": 2048}, "nodes": NODES}
     with site("sp", FOR_OFFICE, OFFICE + EXTRAS, **options) as lab:
         sh(lab, "carol", MOVE_TO_SECOND_SITE)
         yield lab
@@ -96,29 +102,6 @@ def traffic(lab):
 def acknowledged():
     """The messages that were acknowledged before the last complete copy began."""
     return set()
-
-
-def join(lab, node, guest, *arguments):
-    """Run a command that lacks a login, and then the join command that it prints."""
-    line = re.search(r"mailha setup --join '.*'", task(lab, node, *arguments).stdout)
-    sh(lab, guest, line.group())
-
-
-def join_and_run(lab, node, guest, *arguments):
-    join(lab, node, guest, *arguments)
-    return succeed(lab, node, *arguments)
-
-
-def finished_copies(lab):
-    busy = "systemctl --no-legend list-units 'mailha-spare-store*' 'mailha-spare-proof*'"
-    wait_for("the spare to rest", lambda: not sh(lab, "carol", busy), timeout=900)
-    return sh(lab, "carol", f"ls -d {COPIES}/2*").split()
-
-
-def copy_and_prove(lab, node):
-    succeed(lab, node, "spare", "--copy")
-    finished_copies(lab)
-    return task(lab, "carol", "spare", "--prove")
 
 
 def spare_line(lab, node):

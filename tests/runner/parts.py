@@ -52,6 +52,7 @@ GATE = (
     ("tests/lab/test_update_release.py", "bookworm"),
     ("tests/lab/test_journey_previous.py", "bookworm"),
     ("tests/lab/test_journey_spare.py", "bookworm"),
+    ("tests/lab/test_spare_busy.py", "bookworm"),
     ("tests/lab/test_site_town.py", "bookworm"),
     ("tests/lab/test_restore.py", "bookworm"),
     ("tests/lab/test_bluemind_cluster.py", "bookworm"),
