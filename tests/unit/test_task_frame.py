@@ -150,13 +150,15 @@ def with_spare():
     return pair
 
 
-COPY = "2027-01-03-101500"
+COPY, FREE = "2027-01-03-101500", "203.0.113.7"
 
 
 def as_spare():
     pair, facts = two_machines(), {"format": 1, "node": "", "time": 1, "paths": [], "points": {}}
     pair.alice.write(receiving.PAIR, json.dumps({"addresses": ["192.0.2.200"]}))
     pair.alice.write(f"{copies.DIRECTORY}/{COPY}{description.FILE}", json.dumps(facts))
+    configuration = serving_pair().alice.execute("cibadmin", "--query").stdout
+    pair.alice.write(f"{copies.DIRECTORY}/{COPY}{description.CIB}", configuration)
     return pair
 
 
@@ -181,7 +183,7 @@ DRY_RUNS = [
     (with_spare, "spare --undo --yes", ""),
     (as_spare, "spare --undo --yes", ""),
     (as_spare, "spare --prove", ""),
-    (as_spare, f"spare --pair-is-gone --from {COPY} --address 192.0.2.7 --ignore pair-serves", ""),
+    (as_spare, f"spare --pair-is-gone --from {COPY} --address {FREE} --ignore pair-serves", ""),
     (serving_pair, JOIN, ""),
     (serving_pair, "setup --load-ports --debug", ""),
     (serving_pair, "setup --change --yes", NEW_TIMEOUT),

@@ -42,14 +42,40 @@ def public_key(machine: Machine) -> str:
     return create_key(Node(machine, "this machine"), KEY, COMMENT)
 
 
-def fingerprint(machine: Machine, address: str) -> str:
+def ssh_settings(node: Node, address: str) -> dict[str, str]:
+    """Return what root's ssh uses for an address, such as "hostname" and "port"."""
+    output = node.run(["ssh", "-G", "-l", "root", "--", address])
+    return dict(re.findall(r"(?m)^(\w+) (.*)", output))
+
+
+def known_name(machine: Machine, address: str) -> str:
+    """Return the name under which ssh records the host key of an address."""
+    settings = ssh_settings(Node(machine, "this machine"), address)
+    host, port = settings["hostname"], settings["port"]
+    return settings.get("hostkeyalias", host if port == "22" else f"[{host}]:{port}")
+
+
+def fingerprint(machine: Machine, address: str, file: str = "") -> str:
     """Return the fingerprint of the recorded host key of an address, or "" if there is none."""
-    node = Node(machine, "this machine")
-    if not node.exists(KNOWN_HOSTS):
+    node, file = Node(machine, "this machine"), file or KNOWN_HOSTS
+    if not node.exists(file):
         return ""
-    output = node.run(["ssh-keygen", "-l", "-F", address.lower(), "-f", KNOWN_HOSTS], accept=(0, 1))
+    name = known_name(machine, address)
+    output = node.run(["ssh-keygen", "-l", "-F", name, "-f", file], accept=(0, 1))
     match = re.search(r"SHA256:\S+", output)
     return match[0] if match else ""
+
+
+def forget_earlier_login(machine: Machine, address: str) -> None:
+    """Forget the host key from a login that has ended. It counts as long as setup's key exists."""
+    node = Node(machine, "this machine")
+    if not node.exists(KEY) and fingerprint(machine, address):
+        node.run(["ssh-keygen", "-q", "-R", known_name(machine, address), "-f", KNOWN_HOSTS])
+
+
+def has_joined(machine: Machine, host: Node) -> bool:
+    """Return True if the administrator has run this machine's `setup --join` on another one."""
+    return public_key(machine) in (host.read(AUTHORIZED_KEYS) or "")
 
 
 def authorize_key(machine: Machine, key: str) -> str:

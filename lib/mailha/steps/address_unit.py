@@ -3,8 +3,14 @@
 
 from __future__ import annotations
 
+import ipaddress
 import shlex
 
+from mailha.cluster.cib import Cib, all_resources
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.pair.node import local
+from mailha.site import address_move
 from mailha.steps.state import COMMITTED
 
 UNIT = "mailha-keep-address.service"
@@ -113,3 +119,34 @@ def keep_line(cidr: str, card: str) -> str:
 def command_line(action: str, command: list[str]) -> str:
     """Return the line that runs a further command at "start" or at "stop"."""
     return f'[ "$action" != {action} ] || {shlex.join(command)} || status=1\n'
+
+
+def is_routed(cib: Cib) -> bool:
+    """Return True if a provider has routed the main address of a pair to the active node."""
+    return any(resource.agent == address_move.AGENT for resource in all_resources(cib))
+
+
+def with_prefix(machine: Machine, ip: str) -> str:
+    """Return ADDRESS/PREFIX; "" unless it is a host's address in a network of this machine."""
+    rows = local(machine).run(["ip", "-oneline", "address", "show", "scope", "global"])
+    address, prefixes = ipaddress.ip_address(ip), []
+    for row in rows.splitlines():
+        network = ipaddress.ip_interface(row.split()[3]).network
+        has_broadcast = network.version == 4 and network.num_addresses > 2
+        if address in network and not (has_broadcast and address in (network[0], network[-1])):
+            prefixes.append(network.prefixlen)
+    return f"{ip}/{min(prefixes)}" if prefixes else ""
+
+
+def main_address(machine: Machine, cib: Cib, ip: str) -> str:
+    """Return ADDRESS/PREFIX for the restored site of a pair. Raises errors.Failed."""
+    address = ipaddress.ip_address(ip)
+    is_special = address.is_loopback or address.is_unspecified or address.is_multicast
+    if cidr := with_prefix(machine, ip):
+        return cidr
+    if is_routed(cib) and not is_special:
+        return f"{ip}/32"
+    raise errors.Failed(
+        f"{ip} is in no network of this machine",
+        remedy="name the site's new address with --address; behind NAT, use the private one",
+    )

@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 
 from mailha.common import errors
+from mailha.pair.keys import ssh_settings
 from mailha.pair.node import Node
 from mailha.pair.paths import KEY, KNOWN_HOSTS
 from mailha.pair.ssh import agent_options
@@ -60,8 +61,7 @@ def _reaches(node: Node, peer: Node) -> bool:
 
 def _ssh_destination(node: Node, address: str) -> tuple[str, str]:
     """Return the host and the port to which ssh connects for an address."""
-    output = node.run(["ssh", "-G", "-l", "root", "--", address])
-    settings = dict(re.findall(r"(?m)^(hostname|port) (\S+)$", output))
+    settings = ssh_settings(node, address)
     return settings.get("hostname", address), settings.get("port", str(peers.SSH_PORT))
 
 

@@ -59,9 +59,13 @@ _is_unused = matcher(
 _NETWORK = re.compile(rb"[\d.]+/(?!32)\d\d?\b")
 """An address with a prefix length other than /32, which means a whole network."""
 
-_MAIL_SETTINGS = re.compile(r"/etc/(dovecot|postfix|exim|kopano|courier|saslauthd|sssd|nslcd)")
+_MAIL_SETTINGS = re.compile(
+    r"/etc/(dovecot|postfix|exim|kopano|courier|imapd|sasl|sssd|nslcd|pam|libnss-)"
+)
 _LOOKUP = re.compile(rb"ldap|sql|dbname|search_base")
-_SERVER = re.compile(rb"(?:\bldaps?://|(?:\b|_)hosts?\s*=\s*[\"']?(?:inet:)?)([\w.-]+)")
+_SERVER = re.compile(
+    rb"(?:\bldaps?://|sql_hostnames:\s*|(?:\b|_)hosts?\s*=\s*[\"']?(?:inet:)?)([\w.-]+)"
+)
 
 
 def _select(machine: Machine, listed: str) -> selection.Selection:

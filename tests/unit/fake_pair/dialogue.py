@@ -74,7 +74,7 @@ def local_domains(machine, command):
 
 @program("ip", "-oneline", "address", "show")
 def addresses(machine, command):
-    if command.arguments[3:]:
+    if command.arguments[3:] not in ([], ["scope", "global"]):
         return NotImplemented
     return f"2: eth0    inet {machine.address}/24 scope global eth0\n"
 

@@ -13,6 +13,7 @@ from fake_pair import isolation
 from fake_pair.machine import BOOT_TIME, Killed
 from fake_pair.registry import replaces
 from ledger import book
+from lxml import etree
 
 from mailha import steps, tasks
 from mailha.steps.step import Step
@@ -41,7 +42,8 @@ def interrupted(make, line, *, on="alice", again=None, by=kill, at="step", codes
         The default is the same line.
     by: kill, abort, or another function(pair).
     at: "step" interrupts before the first step and after each one; "command" before each command
-        of each step, which takes much longer.
+        of each step, which takes much longer. "change" is for a task without steps: it interrupts
+        before the next command whenever a file or the cluster's configuration has changed.
     codes: the exit codes with which the last run may end.
     """
 
@@ -54,9 +56,17 @@ def interrupted(make, line, *, on="alice", again=None, by=kill, at="step", codes
                 if len(moments) == position:
                     by(pair)
 
-        pair.at_moment = at_moment
+        def after_change(text):
+            present = pair.changes, etree.tostring(pair.cluster.cib.find("configuration"))
+            if present != seen[-1]:
+                seen.append(present)
+                at_moment("change", text)
+
+        pair.at_moment, seen = at_moment, [None]
+        if at == "change":
+            pair.before_any_command = after_change
         pair.run(line, on=on, stdin=stdin)
-        pair.at_moment = lambda kind, text: None
+        pair.at_moment, pair.before_any_command = lambda kind, text: None, lambda text: None
         return moments
 
     pair = make()

@@ -144,6 +144,8 @@ def _check_change(event, path):
     if not os.path.realpath(changed).startswith(f"{pair.directory}/"):
         _refuse(event, path)
     pair.require_alive()
+    if "/run/" not in path:
+        pair.changes += 1
 
 
 def _refuse(action, subject):

@@ -62,6 +62,11 @@ def ssh(machine, command):
     return result
 
 
+@program("ssh", "-G")
+def settings(machine, command):
+    return f"hostname {command.arguments[-1]}\nport 22\n"
+
+
 @program("ssh-keyscan")
 def keyscan(machine, command):
     host = command.arguments[-1]

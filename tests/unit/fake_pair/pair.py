@@ -45,6 +45,7 @@ class FakePair:
     applied: the class names of the steps that have been applied, in order.
     result: the CliResult of the last run().
     at_moment: called as ("step", name) before and after a step, and as ("command", text) within.
+    changes: how often a process has changed a file outside /run.
     """
 
     def __init__(self):
@@ -54,6 +55,7 @@ class FakePair:
         self.machines, self.processes, self._jobs = {}, [], []
         self.applied, self.applying, self.result = [], [], None
         self.at_moment = lambda kind, text: None
+        self.changes, self.before_any_command = 0, lambda text: None
         for name, address in ADDRESSES.items():
             self.add_machine(name, address)
 
@@ -121,5 +123,7 @@ class FakePair:
     def before_command(self, argv):
         """Report a command of a step to at_moment()."""
         self.require_alive()
+        if self.processes:
+            self.before_any_command(shlex.join(argv)[-200:])
         if self.applying and self.applying[-1] is self.processes[-1]:
             self.at_moment("command", shlex.join(argv)[-200:])

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from fake_pair import isolation
 from fake_pair.registry import replaces
 
+from mailha.cluster import cib
 from mailha.services.contents import Contents
 from mailha.tasks.restore.extracted import BEFORE, WORK
 
@@ -36,6 +37,7 @@ def backup(directory, ignored=()):
         is_described=True,
         is_readable_by_all=False,
         site=Contents(address="192.0.2.200"),
+        cib=cib.parse(b'<configuration><nodes><node id="1" uname="a"/></nodes></configuration>'),
         dumps_to_load=lambda: ["mariadb"],
         newer_products=lambda machine: {},
     )

@@ -131,7 +131,8 @@ def file_program(name):
     def register(function):
         @program(name)
         def stand_in(machine, command):
-            paths = [machine.path(word) for word in command.arguments if word.startswith("/")]
+            words = [word.removeprefix(machine.root) for word in command.arguments]
+            paths = [machine.path(word) for word in words if word.startswith("/")]
             try:
                 return function(command, *paths)
             except OSError as error:

@@ -103,7 +103,6 @@ def nothing(machine, **arguments):
 
 
 @program("ldconfig")
-@program("ssh", "-G")
 @program("sshd", "-T")
 @program("systemd-tmpfiles", "--create")
 @program("useradd", "--help")

@@ -1,12 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The task `mailha spare`.
 
+command     the options, and the table of what each one does in each state
+state       the state of a machine as a spare
+
 On the pair:
+on_pair     the options that work on a node
 plan        make a machine the spare, and undo that
 sending     send a copy; mailha-watch.timer starts that on the active node
 transfer    the passes of rsync; `changes` and `snapshot` serve them
 
 On the spare:
+on_spare    the options that work there
 receiving   the only command that the pair's key can run
 copies      the mirror to which the pair writes, and the finished copies
 proof       the daily restore in isolation

@@ -4,9 +4,9 @@
 from __future__ import annotations
 
 import contextlib
+import fnmatch
 import os
-import re
-from typing import Iterator
+from typing import Iterator, NamedTuple
 
 from mailha.common import errors
 from mailha.node import space
@@ -18,11 +18,11 @@ from mailha.services.contents import Contents
 from mailha.site import properties, spare, watch_settings
 from mailha.site.backup import layout
 from mailha.site.docker import engine
-from mailha.site.spare import STATE_DIRECTORY, SpareSettings
+from mailha.site.spare import SpareContact, SpareSettings, SpareState
 from mailha.status.gather import View
-from mailha.steps import corosync, packages, units
+from mailha.steps import configuration, corosync, packages, units
 from mailha.tasks import preflight
-from mailha.tasks.spare import copies, proof, receiving, sending
+from mailha.tasks.spare import copies, receiving, sending, serving
 
 ROOM_FACTOR = 3
 """The spare has the data three times: in the mirror, in the finished copies, and restored."""
@@ -88,6 +88,7 @@ def require_fresh(machine: Machine, addresses: list[str], system: str, used: int
             f"this machine is the spare of the pair at {pair.addresses[0]}",
             remedy=f"{again}; or delete that pair's copies there with 'mailha spare --undo'",
         )
+    serving.own_address(machine, addresses)
     if (own := packages.list_software(machine, [])["system"]) != system:
         raise errors.Failed(
             f"this machine runs {own}, but the pair runs {system}",
@@ -109,47 +110,96 @@ def require_fresh(machine: Machine, addresses: list[str], system: str, used: int
         )
 
 
-def admit(machine: Machine, view: View, host: Node, interval: int) -> SpareSettings:
-    """Exchange the keys, and order the copies. This can be repeated. Raises errors.Failed."""
-    here, directory = local(machine), sending.keys_directory(machine, view)
-    key = keys.create_key(here, f"{directory}/key", receiving.COMMENT).rpartition(" ")[0]
-    lines = []
-    for name in host.names("/etc/ssh"):
-        if re.fullmatch(r"ssh_host_\w+_key\.pub", name):
-            lines.append(f"{sending.HOST_ALIAS} {host.run(['cat', f'/etc/ssh/{name}'])}\n")
-    here.write(f"{directory}/known_hosts", "".join(lines), 0o600)
-    host.call(receiving.admit, key=key, addresses=layout.read_site_list(machine).floating)
+def warnings(machine: Machine) -> Iterator[str]:
+    """Yield what will not work on a spare of this site. Raises errors.Failed."""
+    listed = layout.read_site_list(machine).to_json()
+    if servers := configuration.remote_servers(machine, listed):
+        yield (
+            f"the site uses a directory or database at {errors.join_names(servers)}. The spare "
+            "has no copy of it, and its restore test has no network, so that test fails if logins "
+            "or deliveries need that server. After a takeover, the spare must be able to reach it"
+        )
+
+
+class Target(NamedTuple):
+    """All that the pair needs to send to a spare. host_keys: each as "type base64"."""
+
+    settings: SpareSettings
+    host_keys: list[str]
+
+
+def present_target(machine: Machine, view: View) -> Target | None:
+    """Return the pair's spare, if it has one. Raises errors.Failed."""
+    settings = spare.read(view.situation.cib)
+    return Target(settings, _trusted(machine, view)) if settings else None
+
+
+def new_target(machine: Machine, host: Node, interval: int) -> Target:
+    """Return a machine as a spare. Raises errors.Failed."""
+    host_keys = []
+    for name in fnmatch.filter(host.names("/etc/ssh"), "ssh_host_*_key.pub"):
+        host_keys.append(" ".join(host.run(["cat", f"/etc/ssh/{name}"]).split()[:2]))
     # The other node may lack the administrator's ssh_config.
-    config = dict(re.findall(r"(?m)^(\w+) (.*)", here.run(["ssh", "-G", "--", host.address])))
-    since = int(machine.clock.wall())
-    settings = SpareSettings(config["hostname"], int(config["port"]), interval, since)
-    sending.SpareLink(machine, view, settings).ask(receiving.STATE)
-    values = {name: str(value) for name, value in settings._asdict().items()}
+    config, since = keys.ssh_settings(local(machine), host.address), int(machine.clock.wall())
+    return Target(
+        SpareSettings(config["hostname"], int(config["port"]), interval, since), host_keys
+    )
+
+
+def admit(machine: Machine, view: View, host: Node) -> None:
+    """Let a machine accept the pair's key. This can be repeated. Raises errors.Failed."""
+    path = f"{sending.keys_directory(machine, view)}/key"
+    key = keys.create_key(local(machine), path, receiving.COMMENT).rpartition(" ")[0]
+    host.call(receiving.admit, key=key, addresses=layout.read_site_list(machine).floating)
+
+
+def switch(machine: Machine, view: View, target: Target, contact: SpareContact) -> None:
+    """Send the copies to a spare from now on, if it answers. Raises errors.Failed.
+
+    At each moment, the pair trusts the host keys of the spare that the cluster names.
+    """
+    ask(machine, view, target, receiving.STATE)
+    units.stop(local(machine), [sending.UNIT])
+    _trust(machine, view, [*_trusted(machine, view), *target.host_keys])
+    values = {name: str(value) for name, value in target.settings._asdict().items()}
     properties.update(machine, spare.PROPERTY_SET, **values)
-    return settings
+    _trust(machine, view, target.host_keys)
+    sending.SpareLink(machine, view, target.settings).record(contact)
+
+
+def ask(machine: Machine, view: View, target: Target, request: str) -> SpareState:
+    """Send a request to a spare that need not be the present one. Raises errors.Failed."""
+    before = _trusted(machine, view)
+    _trust(machine, view, [*before, *target.host_keys])
+    try:
+        return sending.SpareLink(machine, view, target.settings).ask(request)
+    finally:
+        _trust(machine, view, before)
+
+
+def _trusted(machine: Machine, view: View) -> list[str]:
+    text = local(machine).read(f"{sending.keys_directory(machine, view)}/known_hosts") or ""
+    return [" ".join(line.split()[1:3]) for line in text.splitlines()]
+
+
+def _trust(machine: Machine, view: View, host_keys: list[str]) -> None:
+    here, directory = local(machine), sending.keys_directory(machine, view)
+    if not here.exists(directory):
+        raise errors.Failed("the mail disk has moved", remedy="run the command on the active node")
+    lines = [f"{sending.HOST_ALIAS} {key}\n" for key in dict.fromkeys(host_keys)]
+    here.write(f"{directory}/known_hosts", "".join(lines), 0o600)
 
 
 def release(machine: Machine, view: View, settings: SpareSettings) -> str:
     """End the copies, and delete the pair's key. Return a warning. Raises errors.Failed."""
     here, directory, warning = local(machine), sending.keys_directory(machine, view), ""
-    properties.remove(machine, spare.PROPERTY_SET)
-    units.stop(here, [sending.UNIT])
     try:
         sending.SpareLink(machine, view, settings).ask(receiving.LEAVE)
     except errors.Failed as error:
-        warning = f"{settings.host} still lists the pair's key, which is deleted now: {error}"
+        warning = f"{settings.host} may still list the pair's key, which is deleted now: {error}"
+    units.stop(here, [sending.UNIT])
     here.remove(*(f"{directory}/{name}" for name in ("key", "key.pub", "known_hosts")))
     with contextlib.suppress(OSError):
         os.rmdir(machine.root + directory)
+    properties.remove(machine, spare.PROPERTY_SET)  # last, so that the command can be repeated
     return warning
-
-
-def delete_copies(machine: Machine) -> None:
-    """On the spare: accept no further copy, and delete all that it has. Raises errors.Failed."""
-    node = local(machine)
-    receiving.authorize(machine, [])
-    receiving.stop_receivers(machine)
-    units.stop(node, [receiving.STORE_UNIT, proof.UNIT])
-    with copies.locked(machine):
-        copies.delete_all(machine)
-    node.run(["rm", "-rf", STATE_DIRECTORY])

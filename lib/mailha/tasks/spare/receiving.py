@@ -94,12 +94,20 @@ def admit(machine: Machine, key: str, addresses: list[str]) -> None:
     machine.files.write_atomic(RSYNCD_FILE, _RSYNCD_TEXT.encode(), 0o600)
     documents.write(machine, PAIR, PairRecord(addresses))
     machine.files.remove(SERVING)
+    documents.write(machine, proof.RECORD, replace(proof.read(machine), begun=0.0))  # now due
     authorize(machine, [f"{_KEY_OPTIONS} {peers.checked_key(key)} {COMMENT}"])
 
 
 def authorize(machine: Machine, lines: list[str]) -> None:
     """Replace the pair's line in root's authorized_keys."""
     peers.authorize(machine, lambda line: line.startswith(f"{_KEY_OPTIONS} "), lines)
+
+
+def is_authorized(machine: Machine) -> bool:
+    """Return True until the pair has released this spare, which removes its key."""
+    return f"{_KEY_OPTIONS} " in machine.files.text(
+        peers.AUTHORIZED_KEYS, ignored=FileNotFoundError
+    )
 
 
 def answer(machine: Machine, request: str, caller: str) -> SpareState:
