@@ -2,7 +2,7 @@
 """A fake pair with the further machines carol and dave, and a function for each state of a spare.
 
 The commands of both sides are the real ones, and so is the frame of `mailha restore`. The stand-ins
-replace the pair's restricted login, the transfer, the restore's steps and the test's login. The
+replace the pair's restricted login, the transfer, and the restore's steps. The
 file MAIL stands for the whole site. A test can set these attributes of a machine:
 
 failing: "transfer", or the key of a step of the restore.
@@ -45,7 +45,6 @@ def stand_ins(monkeypatch):
     monkeypatch.setattr(sending.SpareLink, "ask", _ask)
     monkeypatch.setattr(sending, "SpareCopy", _Copy)
     monkeypatch.setattr(proof, "subprocess", SimpleNamespace(run=_run, DEVNULL=0, PIPE=0))
-    monkeypatch.setattr(proof, "log_in", lambda machine, name: "probe", raising=False)
     monkeypatch.setattr(serving.lost_addresses, "connect", _connect)
     monkeypatch.setattr(plan.packages, "list_software", lambda *arguments: {"system": "debian 12"})
     monkeypatch.setattr(plan.configuration, "_copied_text_files", _settings)

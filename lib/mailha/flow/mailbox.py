@@ -9,7 +9,7 @@ import secrets
 from email.errors import HeaderParseError
 from email.header import decode_header
 from email.utils import formatdate
-from typing import Mapping, Sequence
+from typing import Mapping, Protocol, Sequence
 
 from mailha.common import errors
 from mailha.flow import queue, smtp
@@ -135,6 +135,13 @@ def _decode(header: bytes) -> str:
     return "".join(part if isinstance(part, str) else part.decode("latin-1") for part, _ in parts)
 
 
+class Sender(Protocol):
+    """The way into the MTA, such as an smtp.SmtpSession after its RCPT."""
+
+    def send(self, message: str) -> str:
+        """Send the message, and return the reply. Raises OSError."""
+
+
 class RoundTrip:
     """Sends one message to the test mailbox and waits for it to arrive.
 
@@ -155,8 +162,8 @@ class RoundTrip:
         self._recipient = recipient
         self.is_overdue = False
 
-    def run(self, session: smtp.SmtpSession, queues: Mapping[str, list[QueuedMail]]) -> Outcome:
-        """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED.
+    def run(self, session: Sender, queues: Mapping[str, list[QueuedMail]]) -> Outcome:
+        """Send a message, and wait for it. Raises one of REFUSED.
 
         queues: the queued mail at the start of the probe, by the name of the instance.
         """

@@ -54,7 +54,7 @@ def listed(machine: Machine) -> set[str]:
     """Return the addresses that lead to this machine, although they are not its own."""
     if not machine.files.exists(UNIT_FILE):
         return set()
-    addresses = set()
+    addresses: set[str] = set()
     for family in ("-4", "-6"):  # ip fails if the table is missing
         routes = local(machine).attempt(["ip", family, "route", "show", "table", str(TABLE)])
         addresses.update(row.split()[1] for row in routes.stdout.splitlines())

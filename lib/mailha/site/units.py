@@ -11,7 +11,7 @@ from typing import Iterable, Iterator, Mapping, Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services.contents import SERVICES, SiteUnit
-from mailha.site.packages import SITE, PackageDatabase, kind_of
+from mailha.site.packages import SITE, Package, PackageDatabase, kind_of
 
 TIMEOUT = 30.0
 
@@ -19,6 +19,10 @@ UNIT_SUFFIXES = (".service", ".socket", ".timer", ".path")
 
 ENABLED_DIRECTORIES = ("/etc/systemd/system", "/run/systemd/generator.late")
 """The directories with links to the units that start at boot. The second is for init scripts."""
+
+_FILE_DIRECTORIES = ("/lib/systemd/system", "/usr/lib/systemd/system",
+                     "/usr/local/lib/systemd/system", "/etc/systemd/system")
+_INIT_SCRIPTS = "/etc/init.d"
 
 FIRST_EPHEMERAL_PORT = 32768
 """The kernel chooses the ports from this number upwards, so they differ after each start."""
@@ -192,6 +196,28 @@ def related(machine: Machine, database: PackageDatabase,
                 and database.packages[owners[0]].source in sources
                 and not os.path.islink(machine.root + path)}
     return packaged.union(*({unit.name, *unit.triggers} for unit in units))
+
+
+def installed(machine: Machine, database: PackageDatabase) -> dict[str, Package | None]:
+    """Return each unit and init script that has a file, with its package."""
+    packages: dict[str, Package | None] = {}
+    for directory in (*_FILE_DIRECTORIES, _INIT_SCRIPTS):
+        for name in machine.files.names(directory):
+            path = f"{directory}/{name}"
+            if directory == _INIT_SCRIPTS and os.access(machine.root + path, os.X_OK):
+                name = f"{name.removesuffix('.sh')}.service"
+            is_alias = os.path.islink(machine.root + path)
+            if name.endswith(UNIT_SUFFIXES) and not is_alias and not packages.get(name):
+                packages[name] = database.owner(path)
+    return packages
+
+
+def of_site(machine: Machine, staying: Sequence[InventoryUnit]) -> set[str]:
+    """Return all installed units but those of the machine, also if they neither run nor start."""
+    database = PackageDatabase(machine)
+    own = {_stem(name) for name in related(machine, database, staying)}
+    return {name for name, package in installed(machine, database).items() if _stem(name) not in own
+            and (package.kind if package else kind_of(_stem(name), _stem(name))) == SITE}
 
 
 def is_dropped_instance(unit: SiteUnit, properties: Mapping[str, str]) -> bool:

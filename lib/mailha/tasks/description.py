@@ -11,6 +11,7 @@ import hashlib
 import itertools
 import json
 import os
+import re
 import stat
 from dataclasses import asdict, dataclass, field
 from typing import Any, Callable, Iterator
@@ -21,7 +22,7 @@ from mailha.node import documents, firewall
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.services.contents import Contents
-from mailha.site import survey
+from mailha.site import survey, units
 from mailha.site.backup import layout
 from mailha.site.docker import engine, storage
 from mailha.site.packages import BASE
@@ -55,6 +56,9 @@ class Description:
     needed: the packages without which the site cannot run.
     repositories, debconf: the files and the answers that install the packages.
     base_units: the running units of the operating system, such as rsyslog, with their packages.
+    units: all installed units that do not belong to the machine.
+    new_units: those that run or start at boot, although the site list lacks them.
+    daemons: the site's units that had a process, each with its listening sockets.
     skeleton: the logs and directories outside the paths; see mailha.steps.skeleton.
     parents: in the same form, the closed directories above the paths. An archive lacks them.
     sudo: see sudo_rules.Rules; None if they are not recorded.
@@ -81,6 +85,9 @@ class Description:
     repositories: dict[str, Any] = field(default_factory=dict)
     debconf: str = ""
     base_units: dict[str, str] = field(default_factory=dict)
+    units: list[str] = field(default_factory=list)
+    new_units: list[str] = field(default_factory=list)
+    daemons: dict[str, list[str]] = field(default_factory=dict)
     skeleton: list[Any] = field(default_factory=list)
     parents: list[Any] = field(default_factory=list)
     firewalls: dict[str, str] = field(default_factory=dict)
@@ -94,7 +101,7 @@ class Description:
 
 
 OF_MACHINE = """software needed repositories debconf base_units skeleton parents firewalls closed
-    queues networks sudo""".split()
+    queues networks sudo units new_units daemons""".split()
 """The fields that add_machine() fills."""
 
 
@@ -134,6 +141,14 @@ def _add_software(machine: Machine, view: View | None, site: Contents, result: D
     decisions = survey.existing_decisions(site, view.situation.cib, node.name) if view else {}
     inventory = survey.survey_node(node, **decisions).inventory
     result.needed = sorted({*site.packages, *inventory.packages, *inventory.plugins})
+    result.units = sorted({*units.of_site(machine, inventory.staying), *inventory.related})
+    for unit in inventory.units:
+        is_wanted = unit.enabled or (unit.active and not unit.triggered)
+        template = re.sub(r"@.*\.", "@.", unit.name)
+        if is_wanted and site.guarded.keys().isdisjoint([unit.name, template]):
+            result.new_units.append(unit.name)
+        if unit.daemon and not unit.oneshot:
+            result.daemons[unit.name] = unit.listens
     result.software = node.call(
         packages.list_software, timeout=timeout, machine_sources=inventory.reassigned
     )

@@ -11,7 +11,7 @@ from mailha.site.units import InventoryUnit
 from mailha.sync import peers
 
 from fake_pair import openssh
-from fake_pair.registry import on, program, remote, run_unchanged
+from fake_pair.registry import on, program, remote, replaces, run_unchanged
 
 run_unchanged("users.create", "configuration.activate", "queue_mounts.require_no_link_of_user")
 run_unchanged("queue_mounts.read_label", "queue_mounts.write_label")
@@ -79,6 +79,11 @@ def selected(machine, listed):
 @remote("skeleton.create")
 def empty_list(machine, **arguments):
     return []
+
+
+@replaces("mailha.site.units.of_site")
+def no_further_units(machine, staying):
+    return set()
 
 
 @remote("apt.repositories")

@@ -11,6 +11,8 @@ repair          repair and test the folders whose files were in use
 queues          hold, copy and release queued messages
 on_pair         the checks and steps for a running pair
 on_machine      the same for a fresh machine, with software, isolation and address
+services        start the site of a fresh machine, and find its dead services
+trial           the test of that site on a spare
 earlier         on a spare, the site that the previous restore has left
 """
 

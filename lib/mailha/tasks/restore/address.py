@@ -15,7 +15,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed, local
 from mailha.pair.software import install_hint
 from mailha.services.contents import Contents
-from mailha.site import address_files, address_move, closed_ports
+from mailha.site import address_files, address_move, closed_ports, lost_addresses
 from mailha.site.docker import engine
 from mailha.steps import address_unit, configuration, docker
 from mailha.steps.address_unit import SCRIPT, TIMEOUT
@@ -59,14 +59,15 @@ def with_addresses(site: Contents, chosen: list[str]) -> Contents:
 
 def require_unused(machine: Machine, site: Contents) -> None:
     """Raise errors.Failed if an address of the pair answers. add() also asks by ARP."""
-    node = local(machine)
-    for ip in sorted(set(site.floating) - machine.sockets.local_addresses()):
+    node, lost = local(machine), lost_addresses.listed(machine)
+    for ip in sorted(set(site.floating) - (machine.sockets.local_addresses() - lost)):
         if not node.has_program("ping"):
             raise errors.Failed(
                 f"cannot test whether another machine has {ip}: ping is missing",
                 remedy=install_hint(node, "iputils-ping"),
             )
-        if node.succeeds(["ping", "-c", "1", "-W", "1", ip]):
+        bypass = ["-m", str(lost_addresses.MARK)] if ip in lost else []
+        if node.succeeds(["ping", "-c", "1", "-W", "1", *bypass, ip]):
             raise errors.Failed(f"another machine has {ip}", remedy=_STILL_ALIVE)
 
 
@@ -104,6 +105,13 @@ def add(machine: Machine, saved: ExtractedBackup, new: str) -> str:
     return _replace(machine, site, [ip for ip in saved.site.floating if ip not in ips])
 
 
+def keep_lost(machine: Machine, saved: ExtractedBackup, new: str) -> None:
+    """Let a site that serves use the addresses that add() could not give it."""
+    present = with_addresses(saved.site, choose(machine, saved, new))
+    lost = [ip for ip in saved.site.floating if ip not in present.floating]
+    lost_addresses.keep(machine, lost, saved.site.address, present.address)
+
+
 def _replace(machine: Machine, site: Contents, lost: list[str]) -> str:
     """Take lost addresses out of setup's settings. Return a warning about the other files."""
     if not lost:
@@ -112,7 +120,7 @@ def _replace(machine: Machine, site: Contents, lost: list[str]) -> str:
     for path, text in texts.items():
         editing.rewrite(machine, path, text)
     files = configuration.files_with_address([local(machine)], site, lost)
-    return (
-        f"warning: the site no longer has {errors.join_names(lost)}; change the MX, A, PTR and SPF "
-        f"records{', and these files: ' if files else ''}{' '.join(files)}"
-    )
+    warning = f"warning: the site no longer has {errors.join_names(lost)}, except on this machine"
+    if files:
+        warning += f"; before you run 'mailha setup', change these files: {' '.join(files)}"
+    return warning

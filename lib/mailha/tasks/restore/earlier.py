@@ -12,7 +12,6 @@ import copy
 import os
 
 from mailha.pair.copying import COPY_TIMEOUT
-from mailha.services.contents import Contents
 from mailha.steps import configuration, units
 from mailha.tasks.restore import directories, places
 from mailha.tasks.restore.extracted import ExtractedBackup
@@ -37,9 +36,8 @@ def add_entries(earlier: EarlierSite, entries: set[str]) -> set[str]:
     return set(earlier.paths)
 
 
-def retire_units(restore: Restore, earlier: EarlierSite, site: Contents) -> None:
+def retire_units(restore: Restore, earlier: EarlierSite, present: set[str]) -> None:
     """Stop and disable the units that have left the site."""
-    present = {*site.guarded, *(unit.name for unit in site.units)}
     gone = sorted(set(earlier.units) - present)
     units.stop(restore.node, gone)
     units.disable(restore.node, gone)

@@ -1,27 +1,34 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Keep a restored site from the network, and its jobs from running, while the pair may be alive.
 
-Otherwise fetchmail would take real mail, and cron would prune real backups. Each unit of the site
-gets a drop-in in /etc, which survives a boot and a firewall's reload. SSH, the package manager and
-the backup program are not affected.
+Otherwise fetchmail would take real mail, and cron would prune real backups. Each unit that the
+backup brings gets a drop-in in /etc, before its package is installed. That survives a boot and a
+firewall's reload. SSH, the package manager and the backup program are not affected.
 """
 
 from __future__ import annotations
 
 import os
 import sys
-from typing import Sequence
+from typing import Collection, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, local
 from mailha.services import guards
 from mailha.services.contents import ISOLATED, JOBS, RESTORED, Contents
+from mailha.site import lost_addresses
+from mailha.site import units as site_units
 from mailha.site.docker import engine
+from mailha.site.packages import SITE, PackageDatabase
 from mailha.site.places import matches
 from mailha.steps import docker, units
+from mailha.tasks.restore.extracted import ExtractedBackup
+from mailha.tasks.unit import UNIT as TASK_UNIT
 
 DROP_IN = "zz-mailha-restore.conf"
+
+_RC_LOCAL = "/etc/rc.local"
 
 _SEND = "import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(b'', ('127.0.0.1', 9))"
 
@@ -36,17 +43,37 @@ def require_possible(node: Node) -> None:
         )
 
 
-def hold(machine: Machine, site: Contents) -> None:
-    """Stop all units of the site, and keep them from starting."""
-    names = _names(site)
+def described_units(saved: ExtractedBackup) -> set[str]:
+    """Return the units that the backup gives to the site, whether or not they ran."""
+    site = saved.site
+    return {*site.guarded, *(unit.name for unit in site.units), *saved.facts.units}
+
+
+def hold(machine: Machine, saved: ExtractedBackup) -> None:
+    """Stop all units that the backup brings, and keep them from starting."""
+    names = described_units(saved) | _packaged_units(machine, saved)
+    if saved.files.files.exists(_RC_LOCAL) and _RC_LOCAL not in saved.site.machine:
+        names.add("rc-local.service")
     machine.files.write_atomic(ISOLATED, b"")
-    _write(machine, site, names, [])
+    _write(machine, saved.site, names, names)
     units.stop(local(machine), names)
+    lost_addresses.remove(local(machine))
 
 
-def allow_local_use(machine: Machine, site: Contents, networks: Sequence[str]) -> None:
-    """Let the services start, but not the jobs. networks: those of the containers."""
-    _write(machine, site, [unit.name for unit in site.of_part(JOBS)], networks)
+def allow_local_use(machine: Machine, saved: ExtractedBackup) -> None:
+    """Let the services start, but neither the jobs nor the units that setup has not seen."""
+    site, own = saved.site, machine.sockets.local_addresses()
+    lost = lost_addresses.keep(machine, [ip for ip in site.floating if ip not in own])
+    held = {*(unit.name for unit in site.of_part(JOBS)), *saved.facts.new_units}
+    allowed = [*saved.facts.networks, *sorted(lost)]
+    _write(machine, site, described_units(saved), held, allowed, needs_addresses=bool(lost))
+
+
+def confine_task(machine: Machine) -> None:
+    """Isolate the rest of this run. A plugin of doveadm could write to the pair's search index."""
+    allowed = " ".join(["127.0.0.0/8", "::1", *sorted(lost_addresses.listed(machine))])
+    settings = ["IPAddressDeny=any", f"IPAddressAllow={allowed}"]
+    local(machine).run(["systemctl", "set-property", "--runtime", TASK_UNIT, *settings])
 
 
 def end(machine: Machine) -> None:
@@ -58,21 +85,33 @@ def end(machine: Machine) -> None:
     machine.files.remove(ISOLATED)
 
 
-def _names(site: Contents) -> list[str]:
-    return sorted({*site.guarded, *(unit.name for unit in site.units)})
+def _packaged_units(machine: Machine, saved: ExtractedBackup) -> set[str]:
+    """Return the units of the site's packages here. A backup of 1.4 does not list them."""
+    packages = saved.facts.software.get("packages", {})
+    installed = site_units.installed(machine, PackageDatabase(machine))
+    sources = {name: package.source for name, package in installed.items() if package}
+    of_site = {package["source"] for package in packages.values() if package["kind"] == SITE}
+    of_site.difference_update(map(sources.get, saved.site.both))
+    return {name for name, source in sources.items() if source in of_site}
 
 
-def _write(machine: Machine, site: Contents, held: Sequence[str], networks: Sequence[str]) -> None:
-    names = _names(site)
-    if engine.is_mail_server(site):
-        names.append(docker.EVERY_SCOPE)
-    for name in names:
+def _write(
+    machine: Machine,
+    site: Contents,
+    names: Collection[str],
+    held: Collection[str],
+    allowed: Sequence[str] = (),
+    needs_addresses: bool = False,
+) -> None:
+    for name in [*names, docker.EVERY_SCOPE] if engine.is_mail_server(site) else names:
         text = "# Made by 'mailha restore', and removed by 'mailha restore --pair-is-gone'.\n"
         if name in held:
             text += "[Unit]\nConditionPathExists=!/\n"
+        elif needs_addresses:  # without that unit, the allowed addresses would lead to the pair
+            text += f"[Unit]\nRequires={lost_addresses.UNIT}\nAfter={lost_addresses.UNIT}\n"
         if name.endswith((".service", ".socket", ".scope")):
             text += f"[{name.rpartition('.')[2].title()}]\nIPAddressDeny=any\nIPAddressAllow=\n"
-            text += f"IPAddressAllow={' '.join(['localhost', *networks])}\n"
+            text += f"IPAddressAllow={' '.join(['localhost', *allowed])}\n"
         path = f"{guards.DIRECTORY}/{name}.d/{DROP_IN}"
         machine.files.make_directory(os.path.dirname(path))
         machine.files.write_atomic(path, text.encode())

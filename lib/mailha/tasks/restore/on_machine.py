@@ -7,37 +7,44 @@ and gets neither the cluster's files nor the guards.
 
 from __future__ import annotations
 
+import contextlib
 import functools
-import itertools
 import json
 import os
 from typing import Iterator
 
 from mailha.common import errors
 from mailha.node import mounts
-from mailha.pair.node import Node
-from mailha.pair.waiting import wait_until
 from mailha.products import programs
-from mailha.products.dumps import kind_of
 from mailha.products.postfix import integrity
-from mailha.products.postfix.agent import DEFAULT_QUEUE, INSTANCE, PLAIN
+from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services import contents
-from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE, Contents
-from mailha.site import observation
-from mailha.site.docker import engine
+from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE
 from mailha.site.places import ALWAYS_MOVING, is_volume, is_within
 from mailha.steps import configuration, queue_mounts, skeleton, sudo_rules, units, users
 from mailha.steps.step import Step
 from mailha.sync import accounts
 from mailha.sync.account_files import administrators
 from mailha.tasks import preflight
-from mailha.tasks.restore import address, earlier, isolation, places, queues, record, software
+from mailha.tasks.restore import (
+    address,
+    earlier,
+    isolation,
+    places,
+    queues,
+    record,
+    repair,
+    services,
+    software,
+    trial,
+)
 from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.record import Restore, RestoreRecord
 
 DIRECTORY = os.path.dirname(RESTORED)
 
-LISTEN_TIMEOUT = 120.0
+REPAIR = "repair"
+"""The key of the step that repairs the folders."""
 
 
 class MachineRestore(Restore):
@@ -68,7 +75,7 @@ class MachineRestore(Restore):
         if not (self.record.earlier and self.record.earlier.sources):
             places.require_room(self.machine, self.record, remedy)
         directories = " ".join(place.path for place in self.record.places)
-        yield f"This machine becomes the mail server of {saved.title}. Its data: {directories}"
+        yield f"This machine becomes the mail server. It gets from {saved.title}: {directories}"
         changes = users.plan(self.node, self.node, backup=saved.directory)
         if changes.renumber:
             yield f"These accounts get new ids: {', '.join(changes.renumber)}."
@@ -78,6 +85,11 @@ class MachineRestore(Restore):
         left = {*saved.site.machine, *saved.facts.software.get("snaps", ())}
         if left := left.union(*saved.site.local.values()):
             yield f"These belonged to a machine, and are not restored: {' '.join(sorted(left))}"
+        if new := saved.facts.new_units:
+            yield (
+                f"warning: the pair has run {errors.join_names(new)} only since its last 'mailha "
+                "setup'. Such a unit starts only with --pair-is-gone, and may lack its data"
+            )
         if not saved.facts.software:
             yield (
                 "warning: the backup does not list all packages, and lacks the log paths and the "
@@ -130,10 +142,10 @@ class MachineRestore(Restore):
     def steps(self, saved: ExtractedBackup) -> list[Step]:
         """Return the steps. Accounts precede packages, which would take their ids."""
         machine, site, step = self.machine, saved.site, self.step
-        steps = []
-        if not self.node.exists(RESTORED):
+        steps, is_open = [], self.node.exists(RESTORED)
+        if not is_open:
             title = "keep the site's services and jobs from running"
-            steps.append(step("", title, lambda: self._hold(site)))
+            steps.append(step("", title, lambda: self._hold(saved)))
         # The copies on a spare share their files.
         copies = os.path.dirname(saved.directory) if self.record.earlier else ""
         create = users.CreateUsers(self.node, self.node, backup=saved.directory, spared=copies)
@@ -154,20 +166,26 @@ class MachineRestore(Restore):
         ]
         if not self.record.is_opening:
             title = "start the services, without network and without jobs"
-            return [*steps, step("", title, lambda: self._start(saved))]
+            steps.append(step("", title, lambda: self._start_isolated(saved)))
+            steps.append(step(REPAIR, repair.TITLE, lambda: repair.repair(machine, saved)))
+            if self.record.earlier:
+                steps.append(step("", "test the restored site", lambda: trial.run(self, saved)))
+            return steps
+        if not is_open and REPAIR not in self.record.done:
+            steps.append(step("", repair.TITLE, lambda: self._repair_in_isolation(saved)))
         new = self.record.address
         return [
             *steps,
             step("address", f"add {new or site.address}", lambda: address.add(machine, saved, new)),
             step("queue", "queue the backup's waiting mail", lambda: self._copy_queues(saved)),
             step("open", "end the isolation", self._open),
-            step("", "start the services and the jobs", lambda: self._start(saved)),
+            step("", "start the services and the jobs", lambda: self._serve(saved)),
         ]
 
-    def _hold(self, site: Contents) -> None:
-        isolation.hold(self.machine, site)
+    def _hold(self, saved: ExtractedBackup) -> None:
+        isolation.hold(self.machine, saved)
         if self.record.earlier:
-            earlier.retire_units(self, self.record.earlier, site)
+            earlier.retire_units(self, self.record.earlier, isolation.described_units(saved))
 
     def _open(self) -> None:
         self.node.remove(accounts.FILE, accounts.BASE)
@@ -175,6 +193,7 @@ class MachineRestore(Restore):
 
     def _install(self, saved: ExtractedBackup) -> str:
         remark = software.install(self.machine, saved, self.record)
+        isolation.hold(self.machine, saved)  # another version may have other units
         saved.newer_products(self.machine)
         return remark
 
@@ -224,9 +243,9 @@ class MachineRestore(Restore):
                 if not node.succeeds(["mount", "-o", options, source, target]):
                     failures.append(f"the mount of {source} at {target}")
                 node.edit(queue_mounts.FSTAB, "append", f"{source} {target} none {options},nofail")
-        names = list(itertools.chain(*_start_order(saved.site)))
+        names = services.names(saved)
         # The packages have also enabled units that the site did not run.
-        units.disable(node, saved.site.guarded.keys() - names)
+        units.disable(node, isolation.described_units(saved).difference(names))
         units.enable(machine, names)
         places.remove_work(node, sorted({place.disk for place in self.record.places}))
         if self.record.earlier:
@@ -241,57 +260,46 @@ class MachineRestore(Restore):
                 queues.copy(self.machine, saved.directory + queue, target)
         integrity.rename_copied_messages(self.machine, units.STOP_TIMEOUT)
 
-    def _start(self, saved: ExtractedBackup) -> str:
-        """Start the units, and wait for the mail ports. A site that is open needs no record."""
-        machine, site, stages = self.machine, saved.site, _start_order(saved.site)
-        if not self.record.is_opening:
-            isolation.allow_local_use(machine, site, saved.facts.networks)
-            stages.pop()
-        failed = []
-        for names in filter(None, stages):
-            units.reset_failed(self.node, names)
-            failed += _without_skipped(self.node, units.start(self.node, names))
-
-        def closed_ports() -> list[int]:
-            listening = {listener.port for listener in machine.sockets.listeners()}
-            return sorted(observation.public_ports(site) & engine.MAIL_PORTS - listening)
-
-        if not wait_until(LISTEN_TIMEOUT, lambda: not closed_ports()):
-            remedy = "'systemctl --failed' and the journal show why; then run 'mailha restore'"
-            if not self.record.is_opening:
-                remedy += f". A service that needs {site.address} or another host cannot start yet"
-            raise errors.Failed(
-                f"the data are restored, but nothing listens on port {min(closed_ports())}",
-                remedy=remedy,
-            )
-        if self.record.is_opening:
-            chosen = address.choose(machine, saved, self.record.address)
-            self.node.write(RESTORED_SITE, address.with_addresses(site, chosen).to_json())
-            self.node.remove(f"{DIRECTORY}/{record.NAME}")
+    def _start_isolated(self, saved: ExtractedBackup) -> str:
+        isolation.allow_local_use(self.machine, saved)
+        isolation.confine_task(self.machine)
+        failed = services.start(self.node, saved, without=[JOBS])
+        services.require_ports(self.machine, saved, without=[JOBS])
         return "\n".join(f"warning: {name} did not start; see its journal" for name in failed)
 
+    def _repair_in_isolation(self, saved: ExtractedBackup) -> str:
+        """Repair before a user, a queued message or a job can reach the mail."""
+        if not repair.is_needed(self.machine, saved):
+            return ""
+        isolation.allow_local_use(self.machine, saved)
+        failed = services.start(self.node, saved, without=[MTA, JOBS])
+        services.wait_for_ports(self.machine, saved, without=[MTA, JOBS])
+        remark = ""
+        with contextlib.suppress(errors.Failed):  # _serve() tries again, and reports the error
+            remark = repair.repair(self.machine, saved)
+            if not (failed and remark):
+                self.record.done.append(REPAIR)
+        isolation.hold(self.machine, saved)
+        self.save()
+        return remark if REPAIR in self.record.done else ""
 
-def _without_skipped(node: Node, names: list[str]) -> list[str]:
-    """Leave out the units that their own condition turns off."""
-    states = units.properties(node, names, "ConditionResult", "ConditionTimestamp")
-    skipped = set()
-    for name, state in states.items():
-        if state.get("ConditionResult") == "no" and state.get("ConditionTimestamp"):
-            skipped.add(name)
-    return [name for name in names if name not in skipped]
-
-
-def _start_order(site: Contents) -> list[list[str]]:
-    """Return the units that start together. The MTA follows what it needs; the jobs are last."""
-    stages: list[list[str]] = [list(site.both), [], [], []]
-    databases, services, mta, jobs = stages
-    for unit in site.units:
-        if unit.part == JOBS:
-            jobs.append(unit.name)
-        elif unit.part == MTA or unit.name.startswith("postfix"):
-            mta += [unit.name, PLAIN] if unit.name == INSTANCE else [unit.name]
-        elif kind_of(unit.name.removesuffix(".service")):
-            databases.append(unit.name)
-        else:
-            services.append(unit.name)
-    return stages
+    def _serve(self, saved: ExtractedBackup) -> str:
+        """Start all that can start. Only a site that serves in full needs no record."""
+        machine, site = self.machine, saved.site
+        address.keep_lost(machine, saved, self.record.address)
+        services.start(self.node, saved)
+        remarks = []
+        try:
+            services.require_ports(machine, saved)
+            if REPAIR not in self.record.done:
+                remarks.append(repair.repair(machine, saved))
+            remarks += services.require_running(machine, saved)
+        except errors.Failed as error:
+            raise errors.Failed(
+                f"the site is open, but serves only in part: {error.reason}",
+                remedy=f"{error.remedy or 'fix that'}. Then run the same command again",
+            ) from None
+        chosen = address.choose(machine, saved, self.record.address)
+        self.node.write(RESTORED_SITE, address.with_addresses(site, chosen).to_json())
+        self.node.remove(f"{DIRECTORY}/{record.NAME}")
+        return "\n".join(filter(None, remarks))

@@ -96,6 +96,7 @@ class RestoreRecord:
     removed: the packages that have to make way for those.
     address, is_opening: --address and --pair-is-gone.
     earlier: None unless the machine is a spare.
+    is_tested: True if the site may have got a test message, so that it must not serve.
     """
 
     directory: str
@@ -114,6 +115,7 @@ class RestoreRecord:
     is_undoing: bool = False
     counters: dict[str, int] = field(default_factory=dict)
     earlier: EarlierSite | None = None
+    is_tested: bool = False
 
 
 def read(directory: str) -> RestoreRecord | None:

@@ -31,8 +31,8 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
     _require_same_system(machine, saved, present)
     requests = _requests(saved, present, needed)
     requests["iputils-ping" if present.manager == "apt" else "iputils"] = ""
-    if engine.is_mail_server(saved.site) or saved.closed_ports:
-        requests["nftables"] = ""
+    requests["nftables"] = ""  # also for a site that must serve at another address
+    optional = [] if engine.is_mail_server(saved.site) or saved.closed_ports else ["nftables"]
     if saved.sudo_rules and packages.SUDO not in present.packages:
         requests[packages.SUDO] = ""
     record.packages = {name: requests[name] for name in requests if name not in saved.ignored}
@@ -47,7 +47,7 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
     if unavailable := [*outcome["unknown"], *outcome["outdated"]]:
         for name in unavailable:
             version = record.packages.pop(name)
-            if name not in present.packages:
+            if name not in present.packages and name not in optional:
                 problem = f"no repository offers {name} {version}".strip()
                 remedy = f"fix 'apt update' ({outcome['update_error']})"
                 if name in needed:

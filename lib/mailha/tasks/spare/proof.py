@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The proof of a spare: restore the newest copy in isolation, and log in to the test mailbox."""
+"""The proof of a spare: restore the newest copy in isolation, which also tests the site."""
 
 from __future__ import annotations
 
@@ -10,11 +10,9 @@ from dataclasses import dataclass, field
 from typing import Iterator, Sequence
 
 from mailha.common import errors
-from mailha.flow import mailbox
-from mailha.flow.clients import REFUSED, reply_of
 from mailha.node import documents
+from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
-from mailha.site import watch_settings
 from mailha.site.spare import STATE_DIRECTORY
 from mailha.tasks import arguments
 from mailha.tasks.spare import copies
@@ -24,9 +22,6 @@ UNIT = "mailha-spare-proof.service"
 RECORD, LOCK = f"{STATE_DIRECTORY}/proof.json", f"{STATE_DIRECTORY}/proof.lock"
 
 INTERVAL, RETRY_INTERVAL = 86400.0, 3600.0
-
-LOGIN_TIMEOUT = 60.0
-"""Seconds for which a server that listens may still be unable to open the mailbox."""
 
 
 @dataclass
@@ -73,7 +68,7 @@ def exclusive(machine: Machine) -> Iterator[None]:
 
 
 def prove(machine: Machine, ignored: Sequence[str]) -> str:
-    """Prove the newest copy, record the result, and return the test user. Raises errors.Failed."""
+    """Prove the newest copy, record the result, and describe it. Raises errors.Failed."""
     with exclusive(machine):
         record, names = read(machine), copies.finished(machine)
         if not names:
@@ -86,14 +81,13 @@ def prove(machine: Machine, ignored: Sequence[str]) -> str:
         documents.write(machine, RECORD, record)
         try:
             restore(record.copy, record.ignored)
-            user = log_in(machine, record.copy)
         except errors.Failed as error:
             record.failure = errors.one_line(str(error))
             documents.write(machine, RECORD, record)
             raise
         record.failure, record.proved, record.proved_copy = "", machine.clock.wall(), record.copy
         documents.write(machine, RECORD, record)
-    return user
+    return f"the site from {record.copy} has passed its test."
 
 
 def restore(name: str, ignored: Sequence[str], *options: str) -> None:
@@ -103,30 +97,10 @@ def restore(name: str, ignored: Sequence[str], *options: str) -> None:
     result = subprocess.run(
         command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, errors="replace"
     )
-    lines = result.stderr.splitlines(keepends=True)
-    reason = lines.pop() if result.returncode and lines else "it was killed"
-    sys.stderr.writelines(lines)
+    before, prefix, reason = f"\n{result.stderr}".rpartition("\nmailha: ")
+    if result.returncode > 0 and prefix:
+        sys.stderr.write(f"{before}\n"[1:])
+        raise errors.Failed(" ".join(reason.split()))
+    sys.stderr.write(result.stderr)
     if result.returncode:
-        raise errors.Failed(f"the restore has failed: {reason.strip().removeprefix('mailha: ')}")
-
-
-def log_in(machine: Machine, name: str) -> str:
-    """Open the test mailbox of a restored copy, and return its user. Raises errors.Failed."""
-    settings, _ = watch_settings.read(Machine(f"{machine.root}{copies.DIRECTORY}/{name}"))
-    user = settings.test_user or settings.test_mailbox
-    if not user or not settings.test_password:
-        raise errors.Failed("the pair has no test mailbox", remedy="add one with 'mailha setup'")
-    deadline = machine.clock.monotonic() + LOGIN_TIMEOUT
-    while True:
-        try:
-            client = mailbox.log_in("127.0.0.1", user, settings.test_password)
-            with contextlib.closing(client):
-                client.select("INBOX", is_required=True)
-            return user
-        except (mailbox.PasswordRefused, *REFUSED) as error:
-            if isinstance(error, mailbox.PasswordRefused) or machine.clock.monotonic() > deadline:
-                raise errors.Failed(
-                    f"{user} cannot log in at 127.0.0.1: {reply_of(error)}",
-                    remedy="see the mail server's log on the spare",
-                ) from None
-        machine.clock.sleep(2)
+        raise errors.Failed(f"the restore {describe_exit(result.returncode)}", remedy="try again")

@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Start the site of a restored machine, and find the services that do not stay up."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from typing import Collection, Sequence
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.pair.node import Node, local
+from mailha.pair.waiting import wait_until
+from mailha.products.dumps import kind_of
+from mailha.products.postfix.agent import INSTANCE, PLAIN
+from mailha.services.contents import JOBS, MTA, SERVICES, Contents
+from mailha.site import lost_addresses
+from mailha.site.docker import engine
+from mailha.site.units import ports_of
+from mailha.steps import units
+from mailha.tasks.restore.extracted import ExtractedBackup
+
+LISTEN_TIMEOUT = 120.0
+
+STEADY_TIME, ROUNDS = 3.0, 4
+"""A service is dead unless it runs for these seconds without a restart, in one of these rounds."""
+
+_STATE = "ActiveState ControlGroup InvocationID ConditionResult ConditionTimestamp".split()
+
+
+def _start_order(site: Contents) -> dict[str, list[str]]:
+    """Return the units that start together. The MTA follows what it needs; the jobs are last."""
+    stages: dict[str, list[str]] = {"databases": list(site.both), SERVICES: [], MTA: [], JOBS: []}
+    for unit in site.units:
+        if unit.part == JOBS:
+            stages[JOBS].append(unit.name)
+        elif unit.part == MTA or unit.name.startswith("postfix"):
+            stages[MTA] += [unit.name, PLAIN] if unit.name == INSTANCE else [unit.name]
+        elif kind_of(unit.name.removesuffix(".service")):
+            stages["databases"].append(unit.name)
+        else:
+            stages[SERVICES].append(unit.name)
+    return stages
+
+
+def _stages(saved: ExtractedBackup, without: Collection[str]) -> list[list[str]]:
+    stages = _start_order(saved.site)
+    stages[JOBS] += saved.facts.new_units
+    return [stage for part, stage in stages.items() if stage and part not in without]
+
+
+def names(saved: ExtractedBackup, without: Collection[str] = ()) -> list[str]:
+    """Return the units that the site starts.
+
+    without: MTA or JOBS, to leave that part out. The units that setup has not seen count as jobs.
+    """
+    return list(itertools.chain(*_stages(saved, without)))
+
+
+def start(node: Node, saved: ExtractedBackup, without: Collection[str] = ()) -> list[str]:
+    """Start the units of names(), and return those that failed."""
+    failed = []
+    for stage in _stages(saved, without):
+        units.reset_failed(node, stage)
+        failed += units.start(node, stage)
+    states = units.properties(node, failed, *_STATE)
+    return [name for name in failed if not _is_skipped(states.get(name, {}))]
+
+
+def _daemons(saved: ExtractedBackup, without: Collection[str]) -> dict[str, Sequence[str]]:
+    """Return the sockets of each unit that must be active. postfix.service stands for postfix@-."""
+    sockets = {unit.name: unit.listens for unit in saved.site.units if unit.daemon or unit.listens}
+    sockets.update(saved.facts.daemons)
+    wanted = set(names(saved, without))
+    return {name: sockets[name] for name in sockets if wanted & {name, re.sub(r"@.*\.", ".", name)}}
+
+
+def wait_for_ports(
+    machine: Machine, saved: ExtractedBackup, without: Collection[str] = ()
+) -> dict[int, str]:
+    """Wait for the mail ports of the units that run. Return each closed one, with its unit."""
+    node, unreachable = local(machine), lost_addresses.unreachable(machine)
+    expected = {}
+    for name, sockets in _daemons(saved, without).items():
+        public = [socket for socket in sockets if not socket.startswith(("127.", "[::1]"))]
+        expected.update(dict.fromkeys(ports_of(public) & engine.MAIL_PORTS, name))
+
+    def closed() -> dict[int, str]:
+        listeners = machine.sockets.listeners()
+        listening = {listener.port for listener in listeners if listener.address not in unreachable}
+        return {port: expected[port] for port in sorted(expected.keys() - listening)}
+
+    wait_until(LISTEN_TIMEOUT, lambda: not units.running(node, set(closed().values())))
+    return closed()
+
+
+def require_ports(machine: Machine, saved: ExtractedBackup, without: Collection[str] = ()) -> None:
+    """Raise errors.Failed unless the mail ports open."""
+    for port, name in wait_for_ports(machine, saved, without).items():
+        remedy = f"fix what 'journalctl -u {name}' shows on {local(machine).name}"
+        if lost_addresses.unreachable(machine):
+            remedy = f"fix 'nft -f {lost_addresses.NAT_FILE}', or {remedy}"
+        raise errors.Failed(f"nothing listens on port {port}", remedy=remedy)
+
+
+def require_running(
+    machine: Machine, saved: ExtractedBackup, without: Collection[str] = ()
+) -> list[str]:
+    """Raise errors.Failed for a dead unit. Return a warning for each one that --ignore names."""
+    dead = _dead(machine, saved, without)
+    if fatal := [name for name in dead if name not in saved.ignored]:
+        raise errors.Failed(
+            f"{errors.join_names(fatal)} {'are' if fatal[1:] else 'is'} not running",
+            remedy=f"fix what 'journalctl -u {fatal[0]}' shows on {local(machine).name}, or do "
+            f"without that unit with --ignore {fatal[0]}",
+        )
+    return [f"warning: {name} is not running; see its journal" for name in dead]
+
+
+def _dead(machine: Machine, saved: ExtractedBackup, without: Collection[str]) -> list[str]:
+    node = local(machine)
+    daemons = [name for name in _daemons(saved, without) if name.endswith(".service")]
+
+    def is_up(name: str, before: dict[str, str], now: dict[str, str]) -> bool:
+        if now["InvocationID"] != before["InvocationID"]:
+            return False
+        is_turned_off = _is_skipped(now) and name not in saved.facts.daemons
+        if name not in daemons or is_turned_off:
+            return now["ActiveState"] not in ("failed", "activating")
+        # systemd calls an init script active whose daemon has died.
+        return now["ActiveState"] == "active" and machine.cgroups.populated(now["ControlGroup"])
+
+    dead = sorted({*names(saved, without), *daemons})
+    for _ in range(ROUNDS):
+        if not dead:
+            break
+        earlier = units.properties(node, dead, *_STATE)
+        machine.clock.sleep(STEADY_TIME)
+        states = units.properties(node, dead, *_STATE)
+        dead = [name for name in states if not is_up(name, earlier[name], states[name])]
+    return dead
+
+
+def _is_skipped(state: dict[str, str]) -> bool:
+    """Return True for a unit that its own condition turns off."""
+    return state.get("ConditionResult") == "no" and bool(state.get("ConditionTimestamp"))
