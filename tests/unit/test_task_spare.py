@@ -151,7 +151,7 @@ def test_many_copies_do_not_displace_those_of_past_days_or_the_proved_one(spare)
         spare.now += seconds
         names.append(spare.store({"var/vmail/1": ""}, needed=names[3:4]).name)
     assert copies.finished(spare.machine) == [names[number] for number in (1, 2, 3, 4, 7, 8)]
-    assert copies.made_at(spare.machine, names[-1]) == spare.now
+    assert description.read(Machine(str(spare.top / names[-1]))).time == spare.now
 
 
 @pytest.mark.parametrize(

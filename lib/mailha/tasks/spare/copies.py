@@ -62,12 +62,6 @@ def _names(machine: Machine, prefix: str) -> list[str]:
     return sorted(name[len(prefix) :] for name in names if re.fullmatch(prefix + _NAME, name))
 
 
-def made_at(machine: Machine, name: str) -> float:
-    """Return when the pair began a complete copy. Raises errors.Failed."""
-    path = f"{DIRECTORY}/{name}" if name in finished(machine) else f"{MIRROR}-{name}"
-    return description.read(Machine(machine.root + path)).time
-
-
 @contextlib.contextmanager
 def locked(machine: Machine) -> Iterator[None]:
     """Wait until no other process changes the copies."""
