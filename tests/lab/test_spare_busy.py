@@ -110,7 +110,7 @@ def prove_and_compare(lab, kind, messages, contacts):
     succeed(lab, "carol", "spare", "--prove")
     sh(lab, "carol", kind.purge)
     # The queue of a copy is delivered only at the takeover.
-    search = f"grep -rahoE 'clerk[0-9]+-[0-9]+' {copy}/var/spool/postfix || [ $? = 1 ]"
+    search = f"grep -rahoE 'clerk[0-9]+-[0-9]+' {copy}/var/lib/mailha-disk || [ $? = 1 ]"
     assert messages - read_all(lab) - set(sh(lab, "carol", search).split()) == set()
     if kind.has_webmail:
         assert contacts <= set(sh(lab, "carol", READ_CONTACTS).split())
