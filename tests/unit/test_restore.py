@@ -269,6 +269,18 @@ def test_script_does_not_empty_a_database_for_the_dump_of_another(tmp_path, name
     assert tree(tmp_path) == files
 
 
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_bluemind_does_not_drop_a_queued_message_that_its_dump_lacks(
+    saved, tmp_path, monkeypatch, is_stopped
+):
+    monkeypatch.setattr(places.bluemind, "DELIVERED_IDS", "/mail/lmtpd/dedup")
+    fill(saved / "mail", {"lmtpd/dedup/000004.log": "delivered after the dump"})
+    describe(saved, is_stopped=is_stopped)
+    exchange = Exchange(saved, tmp_path / "disk")
+    assert exchange.finishes()
+    assert os.listdir(exchange.mail / "lmtpd/dedup") == (["000004.log"] if is_stopped else [])
+
+
 def test_old_queued_message_does_not_expire_at_once(tmp_path):
     fill(tmp_path, {"old/deferred/A/A1": "mail", "new/maildrop/B": "local"})
     os.utime(tmp_path / "old/deferred/A/A1", (1, 1))

@@ -49,6 +49,8 @@ OTHER_DATA = ("/var/spool/bm-filehosting", "/var/backups/bluemind")
 """Directories with user data that BlueMind's documentation does not list."""
 CORE_QUEUES = "/var/cache/bm-core"
 """The backup of BlueMind 5 saves only the messages listed there (SdsSyncQueue.java)."""
+DELIVERED_IDS = "/var/spool/bm-lmtpd/dedup"
+"""BlueMind 5 drops a message whose Message-ID is recorded there (DuplicateDeliveryDb.java)."""
 POSTGRESQL_DATA = "/var/lib/postgresql"
 POSTGRESQL_PROGRAMS = (("/usr/lib/postgresql", "{}/{}/bin/postgres"),
                        ("/usr", "{}/{}/bin/postgres"))

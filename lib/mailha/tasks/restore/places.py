@@ -18,6 +18,7 @@ from mailha.node import mounts, space
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY
 from mailha.pair.node import Node, local
+from mailha.products.bluemind import profile as bluemind
 from mailha.products.database_servers import is_database
 from mailha.services.data import MIN_FREE
 from mailha.site.places import is_within
@@ -150,13 +151,16 @@ def move_to_work(restore: Restore, number: int, staying: Collection[str]) -> Non
 
 def _copy(restore: Restore, saved: ExtractedBackup) -> None:
     """Copy the backup to WORK, with empty queues."""
-    queued = queues.in_backup(saved)
+    emptied = list(queues.in_backup(saved))
+    if not saved.facts.is_stopped:
+        # This record is newer than the dump, so it may list queued messages that the dump lacks.
+        emptied.append(bluemind.DELIVERED_IDS)
     for number, place in enumerate(restore.record.places):
         patterns = [f"/{name}*" for name in OF_DISK]
         patterns += [glob.escape(path) for path in _relative(place)]
-        for queue in queued:
-            if is_within(queue, [place.saved]):
-                patterns.append(f"{glob.escape(queue.removeprefix(place.saved))}/*")
+        for directory in emptied:
+            if is_within(directory, [place.saved]):
+                patterns.append(f"{glob.escape(directory.removeprefix(place.saved))}/*")
         command = ["rsync", *EXACT_COPY, "--modify-window=-1", "--delete-excluded"]
         command += ["--from0", "--exclude-from=-"]
         with work_directory(restore.record, place.disk) as work:
