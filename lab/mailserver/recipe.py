@@ -65,3 +65,6 @@ PIPES = {
     "postfix": Recipe("postfix-pipes", ("postfix", *_PIPE_COMMANDS), before=_UNCONFIGURED),
 }
 """Each MTA with the programs that it can deliver to, for machines that do not boot."""
+
+IMAPFILTER = Recipe("imapfilter", ("imapfilter",))
+"""The program with which docs/spare.md fetches the mail of the old pair."""

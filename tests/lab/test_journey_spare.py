@@ -19,13 +19,14 @@ from journeys import healthy, messages_to, repeat_until_success, succeed, switch
 from kept_addresses import restart
 from mailserver.sites import FOR_OFFICE, OFFICE, PASSWORD
 from mirrored import other, task
-from restoring import ARCHIVE, DIRECTORY, documented, extract, install_fresh, save
+from restoring import ARCHIVE, DIRECTORY, extract, install_fresh, save
 from second_site import (
     COPIES,
     MOVE_TO_SECOND_SITE,
     NODES,
     SPARE,
     copy_and_prove,
+    fetch_old_mail,
     finished_copies,
     join,
     join_and_run,
@@ -35,8 +36,6 @@ from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, words
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
-
-MANUAL = Path(__file__).resolve().parents[2] / "docs/spare.md"
 
 ANNA, BERT, PROBE = "anna@office.example", "bert@office.example", "probe@office.example"
 SECOND_MACHINE = "192.0.2.12"
@@ -299,10 +298,7 @@ def test_pair_that_comes_back_alerts_and_the_manual_fetches_its_mail(lab, traffi
     assert finished_copies(lab) == before and spare_line(lab, node)["is_serving"]
     assert "only-on-the-pair" not in subjects(lab, ANNA, SPARE)
     sh(lab, node, "rm /var/vmail/anna/large")
-    extract(lab, "carol", save(lab, node))
-    [prepare] = re.findall(r"```sh\n(.*?)```", MANUAL.read_text(), re.DOTALL)
-    commands = documented("mailbox-guid").partition("restored=$(mktemp)")[1:]
-    sh(lab, "carol", prepare.replace("example.org", "office.example") + "".join(commands))
+    fetch_old_mail(lab, node, before[-1])
     assert subjects(lab, ANNA, SPARE).count("only-on-the-pair") == 1
     traffic.wait_for_all()
     for name in ("alice", "bob"):
