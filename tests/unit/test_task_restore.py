@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict
+from types import SimpleNamespace
 
 import pytest
 from fake_pair import FakePair, interrupted, serving_pair
@@ -12,10 +13,11 @@ from fake_pair.interruptions import abort, kill
 from fake_pair.restore import ASIDE, DATA
 from test_task_setup import SETUP, two_machines
 
+from mailha.common import errors
 from mailha.console import questions
-from mailha.services.contents import ISOLATED, SINGLE_FILE
+from mailha.services.contents import ISOLATED, JOBS, SINGLE_FILE
 from mailha.steps import corosync
-from mailha.tasks.restore import on_machine
+from mailha.tasks.restore import on_machine, on_pair
 from mailha.tasks.restore.record import RestoreRecord
 
 RESTORE = "restore /backup --yes"
@@ -83,6 +85,33 @@ def test_data_are_not_exchanged_under_a_service_that_survives_the_ban(monkeypatc
     result = pair.run(RESTORE)
     assert result.code == 1 and "did not stop" in result.err
     assert served(pair) == "previous" and not pair.alice.files.exists(ASIDE)
+
+
+def live_backup(repair):
+    return SimpleNamespace(TITLE="repair", is_needed=lambda machine, saved: True, repair=repair)
+
+
+def test_purge_job_does_not_run_before_the_repair(monkeypatch):
+    def note(machine, saved):
+        seen.append((served(pair), bool(pair.cluster.places(jobs))))
+        return ""
+
+    pair, seen = with_data(), []
+    jobs = pair.site.contents.resource(JOBS)
+    monkeypatch.setattr(on_pair, "repair", live_backup(note))
+    assert pair.run(RESTORE).code == 0
+    assert seen == [("restored", False)] and pair.cluster.places(jobs)
+
+
+def test_failed_repair_does_not_undo_the_restore(monkeypatch):
+    def fail(machine, saved):
+        raise errors.Failed("Dovecot does not answer")
+
+    pair = with_data()
+    monkeypatch.setattr(on_pair, "repair", live_backup(fail))
+    result = pair.run(RESTORE)
+    assert result.code == 0 and "warning: the folders are not repaired" in result.out
+    assert served(pair) == "restored" and pair.cluster.places(pair.site.contents.resource(JOBS))
 
 
 def fail_over(pair):

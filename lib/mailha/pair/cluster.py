@@ -74,6 +74,12 @@ class Cluster:
         """Add a constraint, or change the one with its id."""
         self.modify(f"<configuration><constraints>{element}</constraints></configuration>")
 
+    def replace_constraint(self, element: str) -> None:
+        """Like add_constraint(), but what the element lacks is removed from the present one."""
+        self.add_constraint(element)
+        command = ["cibadmin", "--replace", "--scope", "constraints", "--xml-pipe"]
+        self.node.run(command, stdin=element, timeout=TIMEOUT)
+
     def modify_resource(self, patch: str) -> None:
         """Merge XML into an existing resource, which may be in a group."""
         command = ["cibadmin", "--modify", "--xml-pipe", "--scope", "resources"]

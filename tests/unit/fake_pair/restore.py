@@ -52,8 +52,14 @@ def backup(directory, ignored=()):
 @replaces(f"{RESTORE}.counters._database_counters")
 @replaces(f"{RESTORE}.counters._raise_copies")
 @replaces(f"{RESTORE}.counters._raise_folders")
+@replaces(f"{RESTORE}.repair.repair")
 def nothing(*arguments):
     return ""
+
+
+@replaces(f"{RESTORE}.repair.is_needed")
+def is_live_backup(machine, saved):
+    return True
 
 
 @replaces(f"{RESTORE}.directories.existing")

@@ -15,7 +15,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.mounts import is_at_or_below
 from mailha.products.counters import opened
-from mailha.products.cyrus import index, mailboxes, profile
+from mailha.products.cyrus import index, mailboxes
 from mailha.products.cyrus.group import NAME
 from mailha.products.cyrus.imapd import means_on, split_domain
 from mailha.products.mail_store import MailStore, OpenedFolders
@@ -200,5 +200,5 @@ def stores(
     """Return the instances that these resources run here; without a cluster, the usual one."""
     running = [mailboxes.running(machine, resource.identifier) for resource in resources]
     services = list(filter(None, running))
-    usual = Service(NAME, "", configuration=profile.CONFIGURATION)
-    return [CyrusStore(machine, service, restored) for service in services or [usual]]
+    services = services or [mailboxes.with_usual_master(machine, Service(NAME, ""))]
+    return [CyrusStore(machine, service, restored) for service in services]

@@ -218,6 +218,11 @@ def running(machine: Machine, resource: str) -> Service | None:
     if service is None or service.program:
         return service
     # For BlueMind's Cyrus, the start has recorded only the unit, so look up the running master.
+    return with_usual_master(machine, service)
+
+
+def with_usual_master(machine: Machine, service: Service) -> Service:
+    """Return a service with the program of the master that uses the usual imapd.conf."""
     process = master.find(machine, profile.CONFIGURATION, DISK_TIMEOUT)
     return service._replace(configuration=profile.CONFIGURATION,
                             program=process.executable if process is not None else "")

@@ -7,6 +7,7 @@ its index by itself, but the first access may fail.
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import functools
 import os
@@ -18,10 +19,13 @@ from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.products.counters import opened
-from mailha.products.dovecot import doveadm
+from mailha.products.dovecot import doveadm, doveconf
 from mailha.products.mail_store import OpenedFolders
 
 LOG, MAP_LOG = "dovecot.index.log", "dovecot.map.index.log"
+
+OWN = "inbox"
+"""The kind of the namespace that has the INBOX."""
 
 ATTEMPTS = 3
 """force-resync gives up when it finds an index that does not fit its log, but corrects that."""
@@ -48,7 +52,7 @@ class DovecotStore:
         has_mdbox = {user for path, user in owners.items() if _dbox_format(path) == "mdbox"}
         problems = []
         for user in sorted(set(owners.values()) - {""}):
-            if error := self._resync(user, "INBOX" if user in has_mdbox else "*"):
+            if error := self._resync(user, ["INBOX"] if user in has_mdbox else self._masks[OWN]):
                 problems.append(f"cannot repair the mailbox of {user}: {error}")
         # These are in a user's second namespace, or public, and then any user reaches them.
         untried = set(self._roots.values()) if ownerless else set()
@@ -57,22 +61,26 @@ class DovecotStore:
             for user in (*_names_in(path), anyone):
                 if user in untried and _last_change(path) == before[path]:
                     untried.remove(user)
-                    self._resync(user, "*")
+                    self._resync(user, self._masks["private"] + self._masks["public"])
             if _last_change(path) == before[path]:
                 problems.append(
                     f"the index in {path} was not rebuilt; if it has a user, run "
-                    "\"doveadm force-resync -u USER '*'\""
+                    "'doveadm force-resync' for that folder"
                 )
         return problems
 
     def open(self, directories: Collection[str]) -> OpenedFolders:
         """Open all folders of the users who own these directories, and read each last header."""
+        owners = {self._owner(path) for path in directories if _is_folder(path)}
+        masks = {user: self._masks[OWN] for user in owners - {""}}
+        if "" in owners and (anyone := min(self._roots.values(), default="")):
+            masks[anyone] = masks.get(anyone, []) + self._masks["public"]
         number, damaged = 0, []
-        for user in sorted({self._owner(path) for path in directories if _is_folder(path)} - {""}):
-            if error := self._fails("fetch", "-u", user, "hdr", "*"):
-                damaged.append(f"a folder of {user} ({error})")
-            else:
-                status = ["-f", "tab", "mailbox", "status", "-u", user, "uidvalidity", "*"]
+        for user in sorted(masks):
+            for mask in masks[user]:
+                if error := self._fails("fetch", "-u", user, "hdr", "mailbox", mask, "*"):
+                    damaged.append(f"a folder of {user} ({error})")
+                status = ["-f", "tab", "mailbox", "status", "-u", user, "uidvalidity", mask]
                 number += len(doveadm.run(self._machine, *status).splitlines()[1:])
         return OpenedFolders(number, damaged)
 
@@ -81,19 +89,34 @@ class DovecotStore:
         user = self._owner(directory)
         return user and f"the mailbox of {user}"
 
-    def _resync(self, user: str, folders: str) -> str:
-        for _ in range(ATTEMPTS):
-            if not (error := self._fails("force-resync", "-u", user, folders)):
-                break
-        return error
+    @functools.cached_property
+    def _masks(self) -> dict[str, list[str]]:
+        """The patterns for the folders of each kind of namespace. "*" does not match a prefix."""
+        masks: dict[str, list[str]] = collections.defaultdict(list, {OWN: ["*"]})
+        for space in doveconf.read(self._machine, doveadm.TIMEOUT).all.below("namespace"):
+            if space["inbox"] != "yes":
+                masks[space["type"] or "private"].append(f"{space['prefix']}*")
+            elif space["prefix"]:
+                masks[OWN] = ["INBOX", f"{space['prefix']}*"]
+        return masks
+
+    def _resync(self, user: str, masks: Iterable[str]) -> str:
+        """Return the first error that remains."""
+        remaining = ""
+        for mask in masks:
+            for _ in range(ATTEMPTS):
+                if not (error := self._fails("force-resync", "-u", user, mask)):
+                    break
+            remaining = remaining or error
+        return remaining
 
     def _fails(self, *arguments: str) -> str:
-        """Run doveadm. Return its first error if it fails, which names the folder."""
+        """Run doveadm. If it fails, return its last error, which names the folder."""
         try:
             self._machine.children.run(["doveadm", *arguments], timeout=doveadm.TIMEOUT)
         except ChildFailed as error:
-            first = re.search(r"(?:Error|Fatal|Panic): (.*)", os.fsdecode(error.stderr))
-            return first[1] if first else error.reason
+            lines = re.findall(r"(?:Error|Fatal|Panic): (.*)", os.fsdecode(error.stderr))
+            return str(lines[-1]) if lines else error.reason
         return ""
 
     @functools.cached_property

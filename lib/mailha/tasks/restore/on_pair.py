@@ -8,7 +8,7 @@ after a failover. If a step fails, the previous data return.
 from __future__ import annotations
 
 import os
-from typing import Iterator
+from typing import Collection, Iterator
 
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
@@ -25,7 +25,7 @@ from mailha.steps import runner, transitions, units, users
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
 from mailha.tasks import roles
-from mailha.tasks.restore import counters, directories, places, queues, record
+from mailha.tasks.restore import counters, directories, places, queues, record, repair
 from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
 from mailha.tasks.restore.record import Restore, RestoreRecord
 
@@ -34,6 +34,8 @@ _BANNED = "banned"
 
 _COMPLETE = "complete"
 """In the record: the data are whole, and the services may have started on them."""
+
+_REPAIR = "repair"
 
 
 class PairRestore(Restore):
@@ -165,7 +167,26 @@ class PairRestore(Restore):
                 steps += counters.steps_before_stop(self, saved)
             steps += [self._stop_step(), *places.exchange_steps(self, saved)]
         title = "hold the queued mail, because the backup may lack its recipients"
-        return [*steps, self.step(_COMPLETE, title, complete), *self._last_steps()]
+        steps.append(self.step(_COMPLETE, title, complete))
+        if _REPAIR in self.record.done or not repair.is_needed(self.machine, saved):
+            return [*steps, *self._last_steps()]
+        # Dovecot's repair needs the running server. A job such as a purge must not precede it.
+        jobs = self._resources.jobs
+        return [
+            *steps,
+            self.step("", "start the services, without the jobs", lambda: self._start(jobs)),
+            self.step(_REPAIR, repair.TITLE, lambda: self._repair(saved)),
+            *self._last_steps("start the jobs"),
+        ]
+
+    def _repair(self, saved: ExtractedBackup) -> str:
+        try:
+            return repair.repair(self.machine, saved)
+        except (errors.MailhaError, OSError) as error:
+            return (
+                f"warning: the folders are not repaired: {error}. Before the next purge, run "
+                "\"doveadm force-resync -A '*'\", or Cyrus's reconstruct"
+            )
 
     def may_have_served(self) -> bool:
         """Return True if the services may have started on the restored data."""
@@ -224,11 +245,11 @@ class PairRestore(Restore):
         self.save()
         queues.hold(on_disk)
 
-    def _last_steps(self) -> list[Step]:
+    def _last_steps(self, start: str = "start the services") -> list[Step]:
         floating = addresses.of_site(list(all_resources(self._cib)))
         address = addresses.ip_of(floating[0]) if floating else "127.0.0.1"
         return [
-            self.step("", "start the services", self._start),
+            self.step("", start, self._start),
             self.step(
                 "release",
                 "release the mail for the users whom the site has",
@@ -237,12 +258,15 @@ class PairRestore(Restore):
             self.step("", "clean up", lambda: places.remove_work(self.node, self._disks[::-1])),
         ]
 
-    def _start(self) -> None:
+    def _start(self, banned: Collection[str] = ()) -> None:
         server = self._view.service.server
         for name in {failure.resource for failure in self._cluster.status().failures}:
             if name in self._stopped:  # the previous data may have caused the failure
                 self._cluster.resource(name, "--cleanup")
-        self._cluster.delete("rsc_location", self._ban)
+        if banned:
+            self._cluster.replace_constraint(layout.restore_ban(banned, self._ban))
+        else:
+            self._cluster.delete("rsc_location", self._ban)
         members = self._resources.members
         transitions.wait_for(self.node, self._stopped, [member.identifier for member in members])
         is_disabled = any(member.is_stopped for member in members if member.identifier == server)
