@@ -124,7 +124,7 @@ class User:
     def _some_message(self, excluded=None):
         """Select a folder, and yield the UID and the subject of one message, if it has any."""
         folder = random.choice(["INBOX", random.choice(["INBOX", *self._folders])])
-        if folder != excluded and (count := int(_ok(self._imap.select(folder))[0])):
+        if folder != excluded and (count := int(_ok(self._imap.select(folder))[-1])):
             number = str(random.randint(1, count))
             reply = repr(_ok(self._imap.fetch(number, "(UID BODY.PEEK[HEADER.FIELDS (SUBJECT)])")))
             yield re.search(r"UID (\d+)", reply)[1], re.search(r"Subject: ([\w-]+)", reply)[1]

@@ -15,7 +15,7 @@ def read_folder(client, folder, ending):
     status, reply = client.select(folder, readonly=True)
     if status != "OK":
         raise client.error(reply)
-    count = int(reply[0])
+    count = int(reply[-1])
     parts = client.fetch("1:*", "(BODY.PEEK[])")[1] if count else []
     texts = [part[1].decode() for part in parts if isinstance(part, tuple)]
     whole = [text for text in texts if text.rstrip().endswith(ending)]

@@ -107,7 +107,7 @@ def read_all(lab):
 
 def prove_and_compare(lab, kind, messages, contacts):
     copy = finished_copies(lab)[-1]
-    succeed(lab, "carol", "spare", "--prove")
+    assert "warning" not in succeed(lab, "carol", "spare", "--prove")
     sh(lab, "carol", kind.purge)
     # The queue of a copy is delivered only at the takeover.
     search = f"grep -rahoE 'clerk[0-9]+-[0-9]+' {copy}/var/lib/mailha-disk || [ $? = 1 ]"

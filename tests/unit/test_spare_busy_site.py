@@ -44,7 +44,7 @@ class Copy(transfer.SpareCopy):
         Path(f"{top}/mirror{layout.DIRECTORY}").mkdir(parents=True)
 
     def send(self, **before):
-        self._description, self._changed = Description("alice", 0, [], {}), set()
+        self._description, self._changed = Description("alice", 0, self._paths, {}), set()
         self.before = {kind: iter(actions) for kind, actions in before.items()}
         return self.transfer()
 
@@ -71,7 +71,8 @@ class Copy(transfer.SpareCopy):
     def capture(self, argv, environment, stdin=b""):
         if argv[0] == "rsync" and self.codes:
             return ChildResult(self.codes.pop(0), b"", b"rsync: read error\n")
-        if "--relative" in argv:
+        is_for_new_directories = stdin.startswith(b"+ /")
+        if "--relative" in argv and not is_for_new_directories:
             self._act(ADDING if "--ignore-existing" in argv else CHANGES if stdin else FIRST)
         argv = [word.replace(transfer.MIRROR, f"{self._top}/mirror") for word in argv]
         result = subprocess.run(argv, input=stdin, capture_output=True)
@@ -260,6 +261,28 @@ def test_sqlite_database_in_use_is_intact(copy, mode):
     with repeated(request):
         described = copy.send()
     assert count_contacts(copy.mirror / "db") > 5000 and not described.unsettled
+
+
+def test_late_index_reaches_only_a_new_folder(copy):
+    fill(copy.mail, {"old/dovecot.index.log": "1"})
+    late = {"old/dovecot.index": "2", "old/new/dovecot.index": "2", "old/new/u.1": "moved"}
+    copy.send(adding=[copy.writing(late)])
+    assert set(tree(copy.mirror / "old")) == {"dovecot.index.log", "new/dovecot.index", "new/u.1"}
+
+
+def test_restore_does_not_miss_a_folder_that_was_made_after_the_last_pass(copy):
+    described = copy.send(adding=[None, copy.writing({"late/deep/1": ""})])
+    assert copy.relative(described.sample) == [".", "anna", "anna/new"]
+
+
+def test_folder_that_gets_a_file_in_the_last_pass_is_repaired(copy, at_rest):
+    fill(copy.mail, {"anna/quiet/index": ""})
+    at_rest()
+    described = copy.send(
+        dumps=[copy.writing({"anna/1": ""})],
+        adding=[copy.writing({"anna/2": ""}), copy.writing({"anna/quiet/1.": ""})],
+    )
+    assert copy.relative(described.changed) == ["anna", "anna/quiet"]
 
 
 def test_folder_with_the_name_of_a_journal_is_an_ordinary_folder(copy):

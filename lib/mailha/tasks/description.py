@@ -222,13 +222,20 @@ def digest(file: str, poll: Callable[[], object] = lambda: None) -> str:
     return result.hexdigest()
 
 
-def write(machine: Machine, described: Description, directory: str = layout.DIRECTORY) -> None:
-    """Take the sample, and write FILE into the directory of the dumps. Raises errors.Failed."""
+def take_sample(machine: Machine, described: Description) -> dict[str, list[int]]:
+    """Return a value for Description.sample."""
+    sample = {}
     for top in {*described.points, *described.paths}:
         count = SAMPLE_SIZE if top in described.paths else 1
         for path, status in itertools.islice(_directories(machine.root + top), count):
             owner = [status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode)]
-            described.sample[path.removeprefix(machine.root)] = owner
+            sample[path.removeprefix(machine.root)] = owner
+    return sample
+
+
+def write(machine: Machine, described: Description, directory: str = layout.DIRECTORY) -> None:
+    """Write FILE into the directory of the dumps, with a sample. Raises errors.Failed."""
+    described.sample = described.sample or take_sample(machine, described)
     text = json.dumps({"format": FORMAT, **asdict(described)})
     machine.files.write_atomic(f"{directory}/{os.path.basename(FILE)}", text.encode(), 0o600)
 

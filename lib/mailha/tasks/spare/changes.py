@@ -12,6 +12,11 @@ from mailha.sync.selection import ancestors
 SIDE_FILES = ("-wal", "-shm", "-journal")
 """The endings of SQLite's temporary files. One from another moment corrupts its database."""
 
+ANY_FILE = "+! */"
+"""Before only_below(), this rule saves time. It adds the files in the parents of the paths."""
+
+LISTING = "--out-format=%i %n"
+
 Places = Mapping[str, Collection[str]]
 """The paths of each inode."""
 
@@ -72,8 +77,7 @@ def only_below(paths: Iterable[str]) -> list[str]:
     tops = {_pattern(path) for path in changed if changed.isdisjoint(ancestors([path]))}
     rules = [f"+ {path}/" for path in set(ancestors(tops)) if path]
     rules += [f"+ {path}/***" for path in tops]
-    # Files match the first rule, which saves time.
-    return ["+! */", *sorted(rules), "- *"]
+    return [*sorted(rules), "- *"]
 
 
 def deleting_side_files(directories: Iterable[str] = ()) -> list[str]:
@@ -84,23 +88,22 @@ def deleting_side_files(directories: Iterable[str] = ()) -> list[str]:
     return [*rules, "P *"]
 
 
-def without_side_files() -> list[str]:
-    """Return the rules that leave out the side files, but no folder with such a name."""
+def without_indexes() -> list[str]:
+    """Return the rules that leave out side files and Dovecot's indexes, but no such folder."""
     rules = []
-    for ending in SIDE_FILES:
-        rules += [f"+ *{ending}/", f"- *{ending}"]
+    for pattern in ("dovecot*.index*", *(f"*{ending}" for ending in SIDE_FILES)):
+        rules += [f"+ {pattern}/", f"- {pattern}"]
     return rules
 
 
-def sent_directories(output: bytes) -> set[str]:
-    """Return the directories to which rsync has written. output: that of --out-format=/%n."""
-    directories = set()
-    for line in output.split(b"\n"):
-        if line.startswith(b"/"):
-            name = b"/" + line.lstrip(b"/")
-            path = re.sub(rb"\\#([0-3][0-7]{2})", lambda code: bytes([int(code[1], 8)]), name)
-            directories.add(os.path.dirname(os.fsdecode(path)))  # a directory ends with a slash
-    return directories
+def written_directories(output: bytes) -> tuple[set[str], set[str]]:
+    """Return the directories that got a file, and the new ones. output: that of LISTING."""
+    changed, created = set(), set()
+    for kind, name in re.findall(rb"(?m)^([<>h]f|cd)\S* +/*(.*)$", output):
+        path = re.sub(rb"\\#([0-3][0-7]{2})", lambda code: bytes([int(code[1], 8)]), name)
+        directory = os.path.dirname(f"/{os.fsdecode(path)}")  # that of a directory ends with "/"
+        (created if kind == b"cd" else changed).add(directory)
+    return changed, created
 
 
 def _pattern(path: str) -> str:

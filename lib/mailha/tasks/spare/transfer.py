@@ -95,7 +95,7 @@ class SpareCopy(saving.Backup):
         """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt."""
         described = self._description
         with self.running():
-            since = self._now()
+            since, before = self._now(), description.take_sample(self._machine, described)
             self._rsync(["--relative", "--delete", "--", *self._paths])
             self._describe_machine()
             if self._plan.databases:
@@ -106,6 +106,11 @@ class SpareCopy(saving.Backup):
                 unsettled = self._send_snapshot(directories, since)
                 described.unsettled = sorted({*unsettled, *self._add_files(since)})
             described.changed = sorted(self._changed)
+            # The spare may lack a directory that has come or gone meanwhile.
+            after = description.take_sample(self._machine, described)
+            described.sample = {
+                path: after[path] for path in after if before.get(path) == after[path]
+            }
             description.write(self._machine, described, DUMPS)
             self._rsync(["--delete", "--", f"{DUMPS}/"], target=layout.DIRECTORY)
         for path in described.unsettled:
@@ -142,7 +147,8 @@ class SpareCopy(saving.Backup):
     def _send_changes(self, since: float) -> float:
         """Send what has changed. Return the time from which changes may be missing."""
         begun = self._now()
-        self._send_below(self._search(since), "--delete", changes.deleting_side_files())
+        rules = [*changes.deleting_side_files(), changes.ANY_FILE]
+        self._send_below(self._search(since).paths, "--delete", rules)
         return begun
 
     def _send_snapshot(self, directories: set[str], since: float) -> list[str]:
@@ -159,24 +165,35 @@ class SpareCopy(saving.Backup):
         return snapshot.unsettled
 
     def _add_files(self, since: float) -> set[str]:
-        """Send the files that the spare lacks. Return the directories of those that escape."""
+        """Send the files that the spare lacks. Return the directories of those that escape.
+
+        An index or a side file fits only files of its own moment, so only a new directory gets one.
+        """
         moving: changes.Places = {}
         for number in range(MAX_ADDING_PASSES):
             begun, found = self._now(), self._search(since)
             moving = found.moved(moving) if number else found.places
-            self._send_below(found, "--ignore-existing", changes.without_side_files())
+            rules = [*changes.without_indexes(), changes.ANY_FILE]
+            new_directories = self._send_below(found.paths, "--ignore-existing", rules)
+            self._send_below(new_directories, "--ignore-existing", [])
             # The first search, too, can miss a file that is moving. So a second pass always runs.
             if number and not moving:
                 break
             since = begun
         return {os.path.dirname(min(paths)) for paths in moving.values()}
 
-    def _send_below(self, found: Changes, option: str, rules: list[str]) -> None:
-        """Send what was found, and all below it, because a directory may have been renamed."""
-        if found.places:
-            options = ["--relative", option, "--out-format=/%n", "--", *self._paths]
-            output = self._rsync(options, [*rules, *changes.only_below(found.paths)])
-            self._changed |= changes.sent_directories(output)
+    def _send_below(self, paths: set[str], option: str, rules: list[str]) -> set[str]:
+        """Send some paths, and return the directories that were new on the spare.
+
+        All below a path is sent, because a directory may have been renamed.
+        """
+        if not paths:
+            return set()
+        options = ["--relative", option, changes.LISTING, "--", *self._paths]
+        output = self._rsync(options, [*rules, *changes.only_below(paths)])
+        changed, created = changes.written_directories(output)
+        self._changed |= changed | created
+        return created
 
     def _rsync(
         self, arguments: Sequence[str], rules: Sequence[str] = (), target: str = ""
