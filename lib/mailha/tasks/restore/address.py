@@ -6,16 +6,13 @@ The unit that adds them is the one that `mailha setup` expects of a server that 
 
 from __future__ import annotations
 
-import ipaddress
-
-from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node import editing, routes
 from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed, local
 from mailha.pair.software import install_hint
 from mailha.services.contents import Contents
-from mailha.site import address_files, address_move, closed_ports, lost_addresses
+from mailha.site import address_files, closed_ports, lost_addresses
 from mailha.site.docker import engine
 from mailha.steps import address_unit, configuration, docker
 from mailha.steps.address_unit import SCRIPT, TIMEOUT
@@ -24,29 +21,14 @@ from mailha.tasks.restore.extracted import ExtractedBackup
 _STILL_ALIVE = "if a node of the pair is running, restore there, or power it off for good"
 
 
-def is_routed(saved: ExtractedBackup) -> bool:
-    """Return True if a provider has routed the main address to the active node."""
-    return any(resource.agent == address_move.AGENT for resource in all_resources(saved.cib))
-
-
 def choose(machine: Machine, saved: ExtractedBackup, new: str) -> list[str]:
     """Return each ADDRESS/PREFIX that this machine can have, the main one first.
 
     new: the address that replaces the main one, or "". Raises errors.Failed.
     """
-    rows = local(machine).run(["ip", "-oneline", "address", "show", "scope", "global"])
-    networks = [ipaddress.ip_interface(row.split()[3]).network for row in rows.splitlines()]
-    chosen: list[str] = []
-    for ip in (new or saved.site.address, *saved.site.floating[1:]):
-        prefixes = [net.prefixlen for net in networks if ipaddress.ip_address(ip) in net]
-        if prefixes or not chosen and is_routed(saved):
-            chosen.append(f"{ip}/{min(prefixes, default=32)}")
-        elif not chosen:
-            raise errors.Failed(
-                f"{ip} is in no network of this machine",
-                remedy="name the site's new address with --address",
-            )
-    return chosen
+    main = address_unit.main_address(machine, saved.cib, new or saved.site.address)
+    others = [address_unit.with_prefix(machine, ip) for ip in saved.site.floating[1:]]
+    return [main, *filter(None, others)]
 
 
 def with_addresses(site: Contents, chosen: list[str]) -> Contents:
