@@ -173,6 +173,36 @@ def test_kept_copy_is_listed_restored_and_marked_as_seen(nodes: Nodes) -> None:
     assert call(nodes.bob, "kept", "--all-seen").code == 1
 
 
+def test_older_copy_is_restored_and_all_are_marked_as_reviewed(nodes: Nodes) -> None:
+    nodes.alice.write("/etc/app.conf", "good")
+    nodes.start()
+    nodes.flush()
+    for text in ("first by hand", "second by hand"):
+        nodes.bob.write("/etc/app.conf", text)
+        assert call(nodes.alice, "push").code == 0
+    oldest = min(word for word in call(nodes.bob, "kept", "/etc/app.conf").out.split()
+                 if word.endswith("~conflict"))
+    assert call(nodes.alice, "restore", "/etc/app.conf", "--on", "bob", "--copy", oldest).code == 0
+    assert nodes.alice.read("/etc/app.conf") == "first by hand"
+    assert "2 copies are marked" in call(nodes.bob, "kept", "--all-seen").out
+    assert "No copy" in call(nodes.bob, "kept", "--open").out
+
+
+def test_push_deletes_many_files_only_with_force(nodes: Nodes) -> None:
+    paths = [f"/etc/app/{number}" for number in range(30)]
+    for path in (*paths, "/etc/app/stays"):
+        nodes.alice.write(path, "1")
+    nodes.start()
+    nodes.flush()
+    nodes.stop()        # a running sender would report each deletion by itself
+    for path in paths:
+        nodes.alice.path(path).unlink()
+    nodes.start()
+    assert call(nodes.alice, "push").code == 1 and nodes.bob.path(paths[0]).exists()
+    assert call(nodes.alice, "push", "--force").code == 0
+    assert os.listdir(nodes.bob.path("/etc/app")) == ["stays"]
+
+
 def test_restore_reports_errors(nodes: Nodes) -> None:
     nodes.alice.write("/etc/app.conf", "1")
     nodes.start()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The ledger: which commands, agents and steps have succeeded during `tests/run all`.
+"""The ledger: which commands, options, agents and steps have succeeded during `tests/run all`.
 
 ==============  ===================================================================================
 recorder        runs inside the nodes, and writes an entry for each command, fencing and step
@@ -9,8 +9,10 @@ exceptions.txt  the steps that may be missing
 test_ledger     the last test of the run, which compares them
 ==============  ===================================================================================
 
-An entry is one line: "command mailha sync push", "agent dovecot stop", "fence agent fence_ipmi" or
-"step SwitchOverTo". The product contains no code for the ledger.
+An entry is one line: "command mailha sync push", "option mailha spare --undo",
+"agent dovecot stop", "fence agent fence_ipmi" or "step SwitchOverTo". The product contains no code
+for the ledger.
 
-A step also counts if a unit test applies it on the fake pair. A command or an agent does not.
+A step or an option also counts if a unit test runs it on a fake machine. A command or an agent does
+not.
 """

@@ -8,7 +8,7 @@ import os
 import re
 import subprocess
 from pathlib import Path
-from typing import Iterable, List, Set, Tuple
+from typing import Iterable, List, Sequence, Set, Tuple
 from xml.etree import ElementTree
 
 from ledger import recorder
@@ -23,6 +23,12 @@ def add(entries: Iterable[str]) -> None:
     if VARIABLE in os.environ:
         with open(os.environ[VARIABLE], "ab", buffering=0) as book:
             book.write("".join(f"{entry}\n" for entry in entries).encode())
+
+
+def add_options(argv: Sequence[str], code: int) -> None:
+    """Add the options of a run of `mailha` on a fake machine, if it has succeeded."""
+    if entries := recorder.option_entries(argv, code):
+        add(entries)
 
 
 def add_fencing(agent: str, action: str, code: int) -> None:

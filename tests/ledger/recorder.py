@@ -80,8 +80,19 @@ def timed(name: str, function, *arguments):
             record(f"{begin:.2f} {time.time():.2f} {name}", TIMES)
 
 
+def option_entries(argv, code: int) -> list:
+    """Return the entries for the options of a run, both with and without the command's verb."""
+    entries, words = [], list(argv)
+    if "--" in words:       # the rest belongs to another program
+        words = words[:words.index("--")]
+    if code == 0 and not NOT_A_RUN.intersection(words):
+        for option in (word.partition("=")[0] for word in words if word.startswith("--")):
+            entries += [" ".join(["option mailha", *words[:count], option]) for count in (1, 2)]
+    return entries
+
+
 def wrap_commands(module) -> None:
-    """Record a subcommand that exits with 0, both with and without its next word."""
+    """Record a subcommand that exits with 0, with and without its next word, and its options."""
     perform = module.perform
 
     def recording(argv, *arguments):
@@ -89,6 +100,8 @@ def wrap_commands(module) -> None:
         if code == 0 and not NOT_A_RUN.intersection(argv):
             record(" ".join(["command mailha", *argv[:1]]))
             record(" ".join(["command mailha", *argv[:2]]))
+        for entry in option_entries(argv, code):
+            record(entry)
         return code
 
     module.perform = recording

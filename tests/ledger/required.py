@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import argparse
 import importlib
 import pkgutil
 from pathlib import Path
@@ -18,6 +19,29 @@ EXCEPTIONS = Path(__file__).with_name("exceptions.txt")
 
 SOMETIMES = "sometimes:"
 """Begins the reason of a step that a journey applies or skips, depending on the timing."""
+
+ONLY_SHOWING = ("check", "prove", "status", "storage", "why", "sync diff", "sync status")
+"""The commands whose options change nothing on a node."""
+
+UNCHANGING = set(
+    """--help --dry-run --debug --json --list --open --show --yes
+    --here --on --product --resource --server --to --mail-to --reason --timeout
+    --login --own-address --own-port --port --ssh-option""".split()
+)
+"""The options that change nothing by themselves: they show, select, or say how to connect."""
+
+
+def options() -> Set[str]:
+    """Return each public option that changes something. A new one counts until it is listed."""
+    parsers, entries = main.all_parsers(), set()
+    for name, parser in list(parsers.items()):
+        parsers.update({f"{name} {verb}": sub for verb, sub in parser.subparsers_by_name.items()})
+    for name in parsers.keys() - ONLY_SHOWING:
+        for action in parsers[name].arguments:
+            names = set(action.option_strings[-1:]) - UNCHANGING
+            if action.help != argparse.SUPPRESS:
+                entries.update(f"option mailha {name} {option}" for option in names)
+    return entries
 
 
 def commands() -> Set[str]:

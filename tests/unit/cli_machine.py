@@ -7,6 +7,7 @@ import io
 from typing import Dict, List, NamedTuple, Optional
 
 from fake_machine import FakeMachine, FakeUnit, Ran
+from ledger import book
 
 from mailha.cli.main import perform
 from mailha.cluster.cib import QUERY
@@ -29,6 +30,7 @@ def call(machine: FakeMachine, *argv: str) -> CliResult:
     """Run `mailha` on a machine, and assert that its error output is well-formed."""
     out, err = io.StringIO(), io.StringIO()
     code = perform(argv, machine, Terminal(out, err))  # type: ignore[arg-type]
+    book.add_options(argv, code)
     result = CliResult(code, out.getvalue(), err.getvalue())
     assert "Traceback" not in result.err and "internal error" not in result.err, result.err
     assert all(line.startswith("mailha: ") for line in result.err.splitlines()), result.err

@@ -110,4 +110,5 @@ def test_ledger_counts_only_the_steps_that_succeed(tmp_path, monkeypatch):
     pair = serving_pair()
     pair.cluster.broken[pair.site.server[-1].name, "bob"] = "broken"
     assert pair.run("switchover --yes").code == 1
-    assert book.read() == {"step FinishSync", "step RequireMail"}
+    entries = {entry for entry in book.read() if not entry.startswith("option mailha check")}
+    assert entries == {"step FinishSync", "step RequireMail"}

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from ledger import book, required
+from ledger import book, recorder, required
 
 EXCEPTIONS = required.exceptions(required.EXCEPTIONS.read_text())
 
@@ -59,6 +59,26 @@ def test_only_a_successful_step_is_recorded(tmp_path):
     (["complete", "--", "swi"], True), (["complete", "--help"], False), (["complet"], False)])
 def test_only_a_successful_command_is_recorded(tmp_path, argv, is_recorded):
     assert ("command mailha complete" in recorded(tmp_path, COMMAND.format(argv))) == is_recorded
+
+
+@pytest.mark.parametrize("line, code, options", [
+    ("spare --undo --interval=3", 0, {"--undo", "--interval"}), ("spare --undo", 1, set()),
+    ("spare --undo --dry-run", 0, set()), ("backup --stop -- tar --yes --help", 0, {"--stop"})])
+def test_option_counts_only_in_a_successful_run(line, code, options):
+    assert {entry.split()[-1] for entry in recorder.option_entries(line.split(), code)} == options
+
+
+def test_option_is_recorded_on_a_node(tmp_path):
+    program = "from mailha.cli import complete; complete.run = lambda *_: 0\n" \
+        "complete.declare = lambda parser: parser.add_argument('--new', action='store_true')\n"
+    entries = recorded(tmp_path, program + COMMAND.format(["complete", "--new"]))
+    assert "option mailha complete --new" in entries
+
+
+def test_requirements_include_the_options_that_change_something():
+    options = {entry.removeprefix("option mailha ") for entry in required.options()}
+    assert {"spare --pair-is-gone", "restore --undo", "sync push --force"} <= options
+    assert options.isdisjoint({"status --all", "spare --dry-run", "spare --receive"})
 
 
 def test_another_release_is_not_recorded(tmp_path):

@@ -11,9 +11,10 @@ import shutil
 from unittest import mock
 
 import pytest
-from fake_pair import registry
+from fake_pair import isolation, registry
 from fake_pair.machine import KILLED
 from fake_pair.registry import Command, failure, program, replaces, run_unchanged, script
+from ledger import book
 
 from mailha.cli import main, setup_answer
 from mailha.common import errors
@@ -30,6 +31,8 @@ def mailha(machine, command):
     code, out, err = KILLED, io.StringIO(), io.StringIO()
     with machine.process(command.stdin), contextlib.redirect_stdout(out):
         code = main.perform(command.arguments, machine, Terminal(out, err))
+        with isolation.suspended():
+            book.add_options(command.arguments, code)
     return ProgramResult(code, out.getvalue(), err.getvalue())
 
 
