@@ -12,6 +12,7 @@ from __future__ import annotations
 import calendar
 import contextlib
 import errno
+import functools
 import os
 import re
 import time
@@ -116,13 +117,14 @@ def _copy_to_scratch(machine: Machine, source: str, older: list[str]) -> None:
     node, scratch = local(machine), machine.root + SCRATCH
     links = [f"--link-dest={machine.root}{DIRECTORY}/{newest}" for newest in older[-1:]]
     paths = ["--", f"{machine.root}{source}/", scratch]
-    reply = node.attempt([*RSYNC, *links, *paths], timeout=COPY_TIMEOUT)
+    run = functools.partial(node.attempt, timeout=COPY_TIMEOUT, watched="storing the copy")
+    reply = run([*RSYNC, *links, *paths])
     if os.strerror(errno.EMLINK) in reply.stderr:
         # An attachment can have thousands of names in each copy. This copy then gets its own file.
         crowded = ["-type", "f", "-links", f"+{MAX_LINKS}"]
         found = node.run(["find", scratch, *crowded, "-print0"], timeout=COPY_TIMEOUT)
         node.run(["xargs", "-0r", "rm"], stdin=found, timeout=COPY_TIMEOUT)
-        reply = node.attempt([*RSYNC, "--delete", *paths], timeout=COPY_TIMEOUT)
+        reply = run([*RSYNC, "--delete", *paths])
     if reply.code:
         _delete(machine, SCRATCH)
         cause = errors.one_line(reply.stderr.partition("\n")[0])
