@@ -9,7 +9,7 @@ import secrets
 from email.errors import HeaderParseError
 from email.header import decode_header
 from email.utils import formatdate
-from typing import Mapping, Protocol, Sequence
+from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.flow import queue, smtp
@@ -113,6 +113,16 @@ def delete_test_messages(client: ImapClient, folder: str = "INBOX") -> bool:
     return any(SUBMITTED not in ours[number] for number in new)
 
 
+def has_arrived(client: ImapClient, message: str) -> bool:
+    """Return True if a folder has this result of test_message(). Raises one of REFUSED."""
+    mark = re.findall(rf"{SUBJECT}-\w+", message)[0]
+    for folder in ["INBOX", *client.folders()]:
+        count = client.select(folder)
+        if count and any(mark in subject for subject in _test_subjects(client, count).values()):
+            return True
+    return False
+
+
 def _test_subjects(client: ImapClient, count: int) -> dict[int, str]:
     """Return the subjects of the test messages in the selected folder, by message number."""
     subjects = {}
@@ -135,13 +145,6 @@ def _decode(header: bytes) -> str:
     return "".join(part if isinstance(part, str) else part.decode("latin-1") for part, _ in parts)
 
 
-class Sender(Protocol):
-    """The way into the MTA, such as an smtp.SmtpSession after its RCPT."""
-
-    def send(self, message: str) -> str:
-        """Send the message, and return the reply. Raises OSError."""
-
-
 class RoundTrip:
     """Sends one message to the test mailbox and waits for it to arrive.
 
@@ -162,8 +165,8 @@ class RoundTrip:
         self._recipient = recipient
         self.is_overdue = False
 
-    def run(self, session: Sender, queues: Mapping[str, list[QueuedMail]]) -> Outcome:
-        """Send a message, and wait for it. Raises one of REFUSED.
+    def run(self, session: smtp.SmtpSession, queues: Mapping[str, list[QueuedMail]]) -> Outcome:
+        """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED.
 
         queues: the queued mail at the start of the probe, by the name of the instance.
         """

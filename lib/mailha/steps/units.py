@@ -169,9 +169,9 @@ def stop(node: Node, names: Collection[str]) -> None:
         node.run(["systemctl", "stop", "--", *active], timeout=STOP_TIMEOUT)
 
 
-def start(node: Node, names: Sequence[str]) -> list[str]:
+def start(node: Node, names: Sequence[str], timeout: float = STOP_TIMEOUT) -> list[str]:
     """Start the units, and return those that failed."""
-    if not names or node.succeeds(["systemctl", "start", "--", *names], timeout=STOP_TIMEOUT):
+    if not names or node.succeeds(["systemctl", "start", "--", *names], timeout=timeout):
         return []
     active = running(node, names)
     return [name for name in names if name not in active]

@@ -16,6 +16,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import Node, shell
 from mailha.pair.software import install_hint
 from mailha.services.contents import FILE, ISOLATED, RESTORED, SINGLE_FILE
+from mailha.site import spare
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
 from mailha.site.survey import MAILBOX_PORTS
@@ -65,9 +66,10 @@ def require_not_isolated(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed for a machine on which a backup is being tested."""
     for node in nodes:
         if node.exists(ISOLATED):
+            task = "spare" if node.exists(spare.STATE_DIRECTORY) else "restore"
             raise errors.Failed(
                 f"{node.name} has a restored site that is still isolated",
-                remedy="run 'mailha restore --pair-is-gone' there, or install that machine again",
+                remedy=f"run 'mailha {task} --pair-is-gone' there, or install that machine again",
             )
 
 

@@ -91,7 +91,8 @@ def keep_lost(machine: Machine, saved: ExtractedBackup, new: str) -> None:
     """Let a site that serves use the addresses that add() could not give it."""
     present = with_addresses(saved.site, choose(machine, saved, new))
     lost = [ip for ip in saved.site.floating if ip not in present.floating]
-    lost_addresses.keep(machine, lost, saved.site.address, present.address)
+    if not lost_addresses.listed(machine):  # otherwise the site is using them
+        lost_addresses.keep(machine, lost, saved.site.address, present.address)
 
 
 def _replace(machine: Machine, site: Contents, lost: list[str]) -> str:

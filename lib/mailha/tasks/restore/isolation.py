@@ -8,6 +8,7 @@ firewall's reload. SSH, the package manager and the backup program are not affec
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 from typing import Collection, Sequence
@@ -43,15 +44,22 @@ def require_possible(node: Node) -> None:
         )
 
 
-def described_units(saved: ExtractedBackup) -> set[str]:
+def described_units(machine: Machine, saved: ExtractedBackup) -> set[str]:
     """Return the units that the backup gives to the site, whether or not they ran."""
-    site = saved.site
-    return {*site.guarded, *(unit.name for unit in site.units), *saved.facts.units}
+    site, further = saved.site, set(saved.facts.units) - _own_units(machine)
+    return {*site.guarded, *(unit.name for unit in site.units), *further}
+
+
+@functools.cache
+def _own_units(machine: Machine) -> set[str]:
+    """Return what this machine needs, even if the pair has an unused unit of the same name."""
+    found = site_units.find(machine, PackageDatabase(machine))
+    return {unit.name for unit in found if unit.of_system or unit.is_prerequisite}
 
 
 def hold(machine: Machine, saved: ExtractedBackup) -> None:
     """Stop all units that the backup brings, and keep them from starting."""
-    names = described_units(saved) | _packaged_units(machine, saved)
+    names = described_units(machine, saved) | _packaged_units(machine, saved)
     if saved.files.files.exists(_RC_LOCAL) and _RC_LOCAL not in saved.site.machine:
         names.add("rc-local.service")
     machine.files.write_atomic(ISOLATED, b"")
@@ -66,7 +74,9 @@ def allow_local_use(machine: Machine, saved: ExtractedBackup) -> None:
     lost = lost_addresses.keep(machine, [ip for ip in site.floating if ip not in own])
     held = {*(unit.name for unit in site.of_part(JOBS)), *saved.facts.new_units}
     allowed = [*saved.facts.networks, *sorted(lost)]
-    _write(machine, site, described_units(saved), held, allowed, needs_addresses=bool(lost))
+    _write(
+        machine, site, described_units(machine, saved), held, allowed, needs_addresses=bool(lost)
+    )
 
 
 def confine_task(machine: Machine) -> None:
@@ -92,7 +102,7 @@ def _packaged_units(machine: Machine, saved: ExtractedBackup) -> set[str]:
     sources = {name: package.source for name, package in installed.items() if package}
     of_site = {package["source"] for package in packages.values() if package["kind"] == SITE}
     of_site.difference_update(map(sources.get, saved.site.both))
-    return {name for name, source in sources.items() if source in of_site}
+    return {name for name, source in sources.items() if source in of_site} - _own_units(machine)
 
 
 def _write(

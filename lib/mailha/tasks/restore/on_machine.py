@@ -46,6 +46,9 @@ DIRECTORY = os.path.dirname(RESTORED)
 REPAIR = "repair"
 """The key of the step that repairs the folders."""
 
+REPAIR_PATIENCE = 45.0
+"""Seconds for which the users of a takeover wait for a service that needs the network."""
+
 
 class MachineRestore(Restore):
     """A restore on a machine without a cluster."""
@@ -185,7 +188,8 @@ class MachineRestore(Restore):
     def _hold(self, saved: ExtractedBackup) -> None:
         isolation.hold(self.machine, saved)
         if self.record.earlier:
-            earlier.retire_units(self, self.record.earlier, isolation.described_units(saved))
+            present = isolation.described_units(self.machine, saved)
+            earlier.retire_units(self, self.record.earlier, present)
 
     def _open(self) -> None:
         self.node.remove(accounts.FILE, accounts.BASE)
@@ -245,7 +249,7 @@ class MachineRestore(Restore):
                 node.edit(queue_mounts.FSTAB, "append", f"{source} {target} none {options},nofail")
         names = services.names(saved)
         # The packages have also enabled units that the site did not run.
-        units.disable(node, isolation.described_units(saved).difference(names))
+        units.disable(node, isolation.described_units(machine, saved).difference(names))
         units.enable(machine, names)
         places.remove_work(node, sorted({place.disk for place in self.record.places}))
         if self.record.earlier:
@@ -272,15 +276,14 @@ class MachineRestore(Restore):
         if not repair.is_needed(self.machine, saved):
             return ""
         isolation.allow_local_use(self.machine, saved)
-        failed = services.start(self.node, saved, without=[MTA, JOBS])
+        failed = services.start(self.node, saved, [MTA, JOBS], REPAIR_PATIENCE)
         services.wait_for_ports(self.machine, saved, without=[MTA, JOBS])
         remark = ""
         with contextlib.suppress(errors.Failed):  # _serve() tries again, and reports the error
             remark = repair.repair(self.machine, saved)
             if not (failed and remark):
-                self.record.done.append(REPAIR)
+                self.record.done.append(REPAIR)  # the next step flushes the disks, and saves this
         isolation.hold(self.machine, saved)
-        self.save()
         return remark if REPAIR in self.record.done else ""
 
     def _serve(self, saved: ExtractedBackup) -> str:

@@ -9,7 +9,7 @@ from typing import Collection, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import Node, local
+from mailha.pair.node import Node, NodeUnreachable, local
 from mailha.pair.waiting import wait_until
 from mailha.products.dumps import kind_of
 from mailha.products.postfix.agent import INSTANCE, PLAIN
@@ -57,12 +57,21 @@ def names(saved: ExtractedBackup, without: Collection[str] = ()) -> list[str]:
     return list(itertools.chain(*_stages(saved, without)))
 
 
-def start(node: Node, saved: ExtractedBackup, without: Collection[str] = ()) -> list[str]:
-    """Start the units of names(), and return those that failed."""
+def start(
+    node: Node,
+    saved: ExtractedBackup,
+    without: Collection[str] = (),
+    patience: float = units.STOP_TIMEOUT,
+) -> list[str]:
+    """Start the units of names(), and return those that failed. patience: for each stage."""
     failed = []
     for stage in _stages(saved, without):
         units.reset_failed(node, stage)
-        failed += units.start(node, stage)
+        try:
+            failed += units.start(node, stage, patience)
+        except NodeUnreachable:  # a unit that hangs must not hold up the others
+            states = units.properties(node, stage, "ActiveState")
+            failed += [name for name in states if states[name]["ActiveState"] == "activating"]
     states = units.properties(node, failed, *_STATE)
     return [name for name in failed if not _is_skipped(states.get(name, {}))]
 
@@ -83,7 +92,8 @@ def wait_for_ports(
     expected = {}
     for name, sockets in _daemons(saved, without).items():
         public = [socket for socket in sockets if not socket.startswith(("127.", "[::1]"))]
-        expected.update(dict.fromkeys(ports_of(public) & engine.MAIL_PORTS, name))
+        if name not in saved.ignored:
+            expected.update(dict.fromkeys(ports_of(public) & engine.MAIL_PORTS, name))
 
     def closed() -> dict[int, str]:
         listeners = machine.sockets.listeners()

@@ -17,7 +17,6 @@ from mailha.flow.clients import (
     own_name,
     reply_of,
 )
-from mailha.flow.result import OK
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.products.postfix import instances, postqueue
@@ -64,15 +63,14 @@ def run(restore: Restore, saved: ExtractedBackup) -> str:
 
 
 def log_in(machine: Machine, address: str, user: str, password: str) -> ImapClient:
-    """Return a session in the test mailbox, without the test messages that the copy has."""
+    """Return a session in the test mailbox."""
     deadline = machine.clock.monotonic() + LOGIN_TIMEOUT
     while True:
         try:
             with contextlib.ExitStack() as stack:
                 client = mailbox.log_in(address, user, password)
                 stack.callback(client.close)
-                for folder in ["INBOX", *client.folders()]:
-                    mailbox.delete_test_messages(client, folder)
+                client.select("INBOX", is_required=True)
                 stack.pop_all()
             return client
         except (mailbox.PasswordRefused, *REFUSED) as error:
@@ -86,47 +84,48 @@ def log_in(machine: Machine, address: str, user: str, password: str) -> ImapClie
 
 def deliver(machine: Machine, client: ImapClient, address: str, recipient: str) -> str:
     """Send a message through the MTA and its filters, wait for it, and return a remark."""
-    running = instances.running(machine)
-    trip = mailbox.RoundTrip(machine, running, client, recipient)
-    sender = _Sender(machine, address, recipient)
+    message, way, deferral = mailbox.test_message(recipient), "", ""
     deadline = machine.clock.monotonic() + ARRIVAL_TIMEOUT
     while True:
-        queues = {instance.name: postqueue.read(machine, instance) for instance in running}
         try:
-            outcome = trip.run(sender, queues)
+            way = way or _send(machine, address, recipient, message)
+            if mailbox.has_arrived(client, message):
+                return f"a test message has arrived {way}"
+            deferral = _retry(machine) or deferral  # during an attempt, the queue has no reason
+            problem = f"is deferred ({deferral})" if deferral else "does not arrive"
         except REFUSED as error:
-            raise errors.Failed(f"the test mailbox cannot be read: {reply_of(error)}") from None
-        if outcome.state == OK:
-            return outcome.text + sender.note
-        if _NEEDS_DNS.search(outcome.text):
-            return f"warning: the delivery needs DNS, so it is not tested: {outcome.text}"
+            problem = f"gets '{reply_of(error)}'"
+        if _NEEDS_DNS.search(problem):
+            return f"warning: the delivery needs DNS, so it is not tested: a message {problem}"
         if machine.clock.monotonic() > deadline:
             raise errors.Failed(
-                outcome.text,
+                f"a test message {problem}",
                 remedy="see the mail log on the spare. If the delivery needs a new service, run "
                 f"'mailha setup' on the pair; if it needs the network, use --ignore {DELIVERY}",
             )
         machine.clock.sleep(2)
 
 
-class _Sender:
-    """Sends by SMTP. If greylisting or a test that needs DNS refuses, it uses sendmail."""
+def _send(machine: Machine, address: str, recipient: str, message: str) -> str:
+    """Send by SMTP, or by sendmail after greylisting or a test that needs DNS. Raises OSError."""
+    try:
+        with contextlib.closing(SmtpClient(own_name(address), delivery.SMTP_TIMEOUT)) as client:
+            client.begin(address, SMTP_PORT)
+            client.deliver(recipient, message)
+        return f"through port {SMTP_PORT}"
+    except SmtpRefused as error:
+        reply = reply_of(error)
+        if not smtp.is_policy(reply) and not reply.startswith(("450 4.1.2", "450 4.1.8")):
+            raise
+    local(machine).run(["sendmail", "-i", "-f", "<>", "--", recipient], stdin=message)
+    return f"through sendmail, because port {SMTP_PORT} answers '{reply}'"
 
-    def __init__(self, machine: Machine, address: str, recipient: str) -> None:
-        self._node, self._address, self._recipient = local(machine), address, recipient
-        self.note = ""
 
-    def send(self, message: str) -> str:
-        """Return the reply. Raises OSError."""
-        client = SmtpClient(own_name(self._address), delivery.SMTP_TIMEOUT)
-        try:
-            with contextlib.closing(client):
-                client.begin(self._address, SMTP_PORT)
-                client.deliver(self._recipient, message)
-        except SmtpRefused as error:
-            reply = reply_of(error)
-            if not smtp.is_policy(reply) and not reply.startswith(("450 4.1.2", "450 4.1.8")):
-                return reply
-            self.note = f" from sendmail; port {SMTP_PORT} answers '{reply}'"
-            self._node.run(["sendmail", "-i", "-f", "<>", "--", self._recipient], stdin=message)
-        return "250"
+def _retry(machine: Machine) -> str:
+    """Have Postfix try the message again, and return why it was deferred, or ""."""
+    for instance in instances.running(machine):
+        for mail in postqueue.read(machine, instance):
+            if mail.reason and mail.sender == postqueue.NULL_SENDER:
+                local(machine).attempt(instance.command("postqueue", "-f"))
+                return mail.reason
+    return ""
