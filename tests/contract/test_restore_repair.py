@@ -205,6 +205,16 @@ def test_cyrus_keeps_the_messages_of_a_partition_that_is_not_mounted(store):
 
 
 @pytest.mark.weekly
+@stores("cyrus")
+def test_healthy_folder_that_the_tools_cannot_name_keeps_its_entry(store):
+    configure_cyrus(store, "virtdomains: userid\\n")
+    add(store, "one", folder="x@y")
+    entries = store.sh("save; ctl_mboxlist -d")
+    assert "Cyrus's tools do not find the folder" in repair(store)
+    assert store.sh("ctl_mboxlist -d") == entries and open_folders(store) == "1"
+
+
+@pytest.mark.weekly
 @stores("cyrus", "mdbox")
 def test_unsettled_mailbox_is_named(store):
     add(store, "one")

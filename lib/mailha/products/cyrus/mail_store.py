@@ -111,8 +111,8 @@ class CyrusStore:
         if unknown:
             self._names = self._list.by_directory()
         return [
-            f"Cyrus does not list the folder in {directory}; if a user misses messages, copy them "
-            "from there as in 'One mailbox' in /usr/share/doc/mailha/docs/restore.md"
+            f"Cyrus's tools do not find the folder in {directory}; if a user misses messages, copy "
+            "them from there as in 'One mailbox' in /usr/share/doc/mailha/docs/restore.md"
             for directory in unknown
             if directory not in self._names
         ]
@@ -127,7 +127,7 @@ class CyrusStore:
         else:  # a renamed mailbox has the header, and so the id, of the old one
             name = self._names[parents[0]] + directory.removeprefix(parents[0]).replace("/", ".")
             kind, identifier = _BY_NAME, str(uuid.uuid4())
-        if name in taken:
+        if name in taken or name in self._list.unlocated:
             return
         taken.add(name)
         paths = {os.path.realpath(use.path): use for use in self._list.imapd.uses if use.partition}

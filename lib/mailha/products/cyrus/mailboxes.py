@@ -65,6 +65,8 @@ class MailboxList:
         self._separator = ""
         self.has_unique_ids = False
         """After by_directory(): True if the list has the format of Cyrus 3.6 or later."""
+        self.unlocated: set[str] = set()
+        """After by_directory(): the mailboxes that commands cannot name, such as some with "@"."""
 
     def partitions(self) -> list[str]:
         """Return every directory that holds messages, indexes or archived messages."""
@@ -101,7 +103,13 @@ class MailboxList:
         output = self.run("ctl_mboxlist", "-d")
         self.has_unique_ids = output.startswith("{")
         deleted = {match[1] or match[2] for match in _TOMBSTONE.finditer(output)}
-        return self._locate([name for name in names(output) if name not in deleted])
+        listed = [name for name in names(output) if name not in deleted]
+        located = self._locate(listed)
+        if listed and not located:
+            raise errors.Failed("Cyrus does not report the directories of its mailboxes",
+                                remedy="check the output of mbpath")
+        self.unlocated = set(listed).difference(located.values())
+        return located
 
     def _locate(self, listed: Sequence[str]) -> dict[str, str]:
         directories = self.directories([self.external(name) for name in listed])
