@@ -98,6 +98,7 @@ class _Copy:
 
     def transfer(self):
         machine, target = self._machine, self._target
+        FakeClock.sleep(machine.clock, 1)
         if target.failing == "transfer":
             raise errors.Failed("No space left on device")
         facts = {"format": 1, "node": machine.name, "time": machine.clock.wall(), "points": {}}

@@ -9,6 +9,7 @@ import fake_spare
 import pytest
 from fake_pair import interrupted, openssh
 from fake_pair.interruptions import abort
+from fake_pair.registry import REPLACEMENTS
 from fake_spare import (
     FLOATING,
     MAIL,
@@ -35,7 +36,7 @@ from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
 from mailha.site import spare
 from mailha.tasks.spare import command, copies, serving
-from mailha.tasks.spare.receiving import SERVING
+from mailha.tasks.spare.receiving import PAIR, SERVING
 from mailha.tasks.spare.state import State
 
 CAROL, OTHER = fake_spare.ADDRESSES["carol"], "198.51.100.8"
@@ -297,9 +298,20 @@ def test_unfinished_takeover_can_change_its_copy_and_address_until_they_are_in_u
     assert pair.carol.read(MAIL) == "first"
 
 
-def test_screen_of_the_takeover_says_each_thing_once():
-    output = succeed(taking_over("open"), TAKE_OVER, "carol")
-    assert output.count(CLIENTS_NOTE) == 1 and output.count("the step open") == 1
+def test_screen_of_the_takeover_says_each_thing_once(monkeypatch):
+    def plan(restore, saved):
+        saved.facts.failed_dumps = {"redis": "it is down"}
+        return ["It becomes the server.", CLIENTS_NOTE, "warning: it is down", "warning: news"]
+
+    pair = receiving()
+    pair.described = {"failed_dumps": {"redis": "it is down"}}
+    send(pair, "second")
+    lose_pair(pair)
+    monkeypatch.setitem(REPLACEMENTS, "mailha.tasks.restore.on_machine.MachineRestore.plan", [plan])
+    output = succeed(pair, TAKE_OVER, "carol")
+    for text in (CLIENTS_NOTE, "the step open", "it is down", "warning: news"):
+        assert output.count(text) == 1, text
+    assert "becomes" not in output
 
 
 def test_gaps_of_the_copy_are_shown_before_the_confirmation():
@@ -309,7 +321,25 @@ def test_gaps_of_the_copy_are_shown_before_the_confirmation():
     lose_pair(pair)
     for line in ("spare", "spare --pair-is-gone --dry-run"):
         output = succeed(pair, line, "carol")
-        assert "/var/vmail/anna, which kept" in output and "no dump of redis: it is down" in output
+        assert "/var/vmail/anna, which kept" in output and "no dump of redis" in output
+
+
+def test_failed_test_is_shown_with_the_copy_that_has_passed():
+    pair = orphaned()
+    pair.carol.failing = "copy"
+    assert pair.run("spare --prove --ignore redis", on="carol").code == 1
+    assert "the last proof has failed" in succeed(pair, "spare", "carol")
+    plan = succeed(pair, "spare --pair-is-gone --dry-run", "carol")
+    assert f"--from {copies.finished(pair.carol)[0]} has passed" in plan and "ignores redis" in plan
+
+
+def test_machine_that_is_in_use_does_not_become_the_spare():
+    pair = receiving()
+    pair.carol.write(PAIR, json.dumps({"addresses": ["192.0.2.1"]}))
+    assert "is the spare of the pair at 192.0.2.1" in refuse(pair, "spare carol --yes", "alice")
+    assert "already has a mail server" in refuse(pair, "spare bob --yes", "alice")
+    pair.dave.write(f"{copies.DIRECTORY}/own", "")
+    assert "is not empty" in refuse(pair, "spare dave --yes", "alice")
 
 
 def test_spare_says_that_its_newest_copy_is_of_the_previous_release():
@@ -426,6 +456,18 @@ def test_failed_change_leaves_the_present_spare_working(failing):
     if failing != "key":
         pair.dave.failing = ""
         assert "Spare dave" in succeed(pair, "spare dave --yes")
+
+
+def test_failed_change_names_its_cause_also_if_the_previous_spare_has_died():
+    def power_off_carol(text):
+        if pair.dave.files.exists(copies.MIRROR):
+            pair.carol.is_up = False
+
+    pair = receiving()
+    pair.dave.failing, pair.before_any_command = "transfer", power_off_carol
+    result = pair.run("spare dave --yes")
+    assert result.code == 1 and "No space left" in result.err.splitlines()[-1]
+    assert "dave stays the spare, because the copies cannot return to carol" in result.err
 
 
 def test_site_whose_test_fails_everywhere_can_change_its_spare():

@@ -35,6 +35,7 @@ def backup(directory, ignored=()):
         ignored=ignored,
         title="the backup",
         is_described=True,
+        facts=SimpleNamespace(failed_dumps={}),
         is_readable_by_all=False,
         site=Contents(address="192.0.2.200"),
         cib=cib.parse(b'<configuration><nodes><node id="1" uname="a"/></nodes></configuration>'),

@@ -110,9 +110,7 @@ def add(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             raise failure
     except errors.Failed:
         if present and fallback:
-            plan.switch(machine, view, present, spare.contact_with(present.settings, recorded))
-            terminal.say(f"{present.settings.host} stays the spare, and gets the copies again.")
-            _release(machine, terminal, view, new)
+            _return_to(machine, terminal, view, present, new, recorded)
         raise
     if present and fallback:
         _release(machine, terminal, view, present)
@@ -174,6 +172,27 @@ def _copy_and_test(machine: Machine, terminal: Terminal, link: sending.SpareLink
             state = link.ask(receiving.STATE)
     link.record(replace(link.last_contact(), state=state))
     return _is_proved(state)
+
+
+def _return_to(
+    machine: Machine,
+    terminal: Terminal,
+    view: View,
+    previous: Target,
+    new: Target,
+    recorded: SpareContact | None,
+) -> None:
+    """Undo a change of the spare. recorded: the last contact before that change."""
+    try:
+        plan.switch(machine, view, previous, spare.contact_with(previous.settings, recorded))
+    except errors.Failed as error:
+        terminal.warn(
+            f"{new.settings.host} stays the spare, because the copies cannot return to "
+            f"{previous.settings.host}: {error}"
+        )
+        return
+    terminal.say(f"{previous.settings.host} stays the spare, and gets the copies again.")
+    _release(machine, terminal, view, new)
 
 
 def _release(machine: Machine, terminal: Terminal, view: View, target: Target) -> None:

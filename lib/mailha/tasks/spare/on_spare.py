@@ -192,7 +192,7 @@ def _warn_about_gaps(terminal: Terminal, described: Description) -> None:
         paths = errors.printable(errors.join_names(described.unsettled))
         terminal.warn(f"the copy may lack messages in {paths}, which kept changing")
     for name, reason in described.failed_dumps.items():
-        terminal.warn(f"the copy has no dump of {name}: {reason}")
+        terminal.warn(f"the copy has no dump of {name}, which may not start: {reason}")
 
 
 def _show_dns_changes(machine: Machine, terminal: Terminal, addresses: list[str]) -> None:
