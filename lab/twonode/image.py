@@ -66,7 +66,7 @@ chroot "$1" systemctl --quiet enable corosync.service pacemaker.service
 chroot "$1" systemctl --quiet set-default multi-user.target
 chroot "$1" systemctl --quiet mask getty.target systemd-logind.service openipmi.service
 rm -f "$1"/etc/rc?.d/S*
-find "$1/var/lib/mysql" -mindepth 1 -delete
+find "$1/var/lib" \( -path "$1/var/lib/mysql/*" -o -path "$1/var/lib/mariadb/*" \) -delete
 rm -f "$1/etc/apt/apt.conf.d/99mmdebstrap" "$1/etc/apt/sources.list" "$1"/etc/apt/sources.list.d/*
 rm -f "$1"/etc/ssh/ssh_host_*
 rm -f "$1/etc/hostname" "$1/etc/resolv.conf" "$1/etc/machine-id" "$1/etc/corosync/corosync.conf"
