@@ -98,7 +98,8 @@ def without_indexes() -> list[str]:
 
 def written_directories(output: bytes) -> tuple[set[str], set[str]]:
     """Return the directories that got a file, and the new ones. output: that of LISTING."""
-    changed, created = set(), set()
+    changed: set[str] = set()
+    created: set[str] = set()
     for kind, name in re.findall(rb"(?m)^([<>h]f|cd)\S* +/*(.*)$", output):
         path = re.sub(rb"\\#([0-3][0-7]{2})", lambda code: bytes([int(code[1], 8)]), name)
         directory = os.path.dirname(f"/{os.fsdecode(path)}")  # that of a directory ends with "/"
