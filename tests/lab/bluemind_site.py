@@ -39,7 +39,7 @@ SYNC_CLIENTS = "systemctl enable bm-cyrus-syncclient@0 bm-cyrus-syncclient@1"
 
 
 @contextlib.contextmanager
-def single_server(*more_layers, version=DEFAULT, address=ADDRESS):
+def single_server(*more_layers, version=DEFAULT, address=ADDRESS, **options):
     """Start two machines, with BlueMind's databases on alice."""
     provision = Provision(version, address)
 
@@ -47,7 +47,7 @@ def single_server(*more_layers, version=DEFAULT, address=ADDRESS):
         provision.node(disk, image.place(SUITE), [layer.place(SUITE, MAIL)])
 
     with machines("b", install, disks={"bluemind": 1024, "mail": 1024},
-                  layers=(MAIL, IPTABLES, *more_layers)) as lab:
+                  layers=(MAIL, IPTABLES, *more_layers), **options) as lab:
         provision.fill(lab.execute, "alice")
         lab.execute("alice", ["sh", "-eux"], input=INSTALLED, timeout=120)
         sh(lab, "bob", NEW)

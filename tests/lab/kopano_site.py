@@ -12,10 +12,10 @@ from mailserver.recipe import POSTFIX
 
 
 @contextlib.contextmanager
-def single_server():
+def single_server(*more_layers, **options):
     """Start two machines, with a database and its users on bob."""
     with machines("k", single.provisioner(SUITE), disks={"mail": 512, "more": 64, **single.DISKS},
-                  layers=(POSTFIX,)) as lab:
+                  layers=(POSTFIX, *more_layers), **options) as lab:
         lab.execute("bob", ["sh", "-eux"], input=single.SCRIPT, timeout=240)
         let_in(lab)
         yield lab

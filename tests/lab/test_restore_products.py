@@ -142,10 +142,9 @@ def test_bluemind_is_restored_on_a_fresh_machine(bluemind, version):
     uninstall = f"{WITHOUT_BLUEMIND}cd /; rm -f {' '.join(files)}"
     account = (user.email, user.email, user.password)
     earlier = back_up_and_lose_pair(bluemind, account, uninstall)
-    # bm-core binds to the floating address.
     output = succeed(bluemind, "alice", "restore", DIRECTORY, "--yes")
-    assert "load the dump of postgresql@" in output
-    assert re.findall(r"warning: (\S+)", output) == ["bm-core.service"]
+    assert "load the dump of postgresql@" in output and "warning" not in output
+    sh(bluemind, "alice", "systemctl is-active bm-core")  # it binds to the floating address
     open_and_reboot(bluemind, account, earlier)
     assert next_uid(bluemind, user.email, user.password) > MIN_UID_GAP
     bluemind_site.require_whole_site(bluemind, "alice")
