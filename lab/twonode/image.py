@@ -23,7 +23,12 @@ from twonode import aptsources
 
 CACHE = Path("/var/cache/mailha-lab")
 
-SUITES = ("bullseye", "bookworm", "trixie")
+STABLE_SUITES = ("bullseye", "bookworm", "trixie")
+
+TESTING = "forky"
+"""Debian testing, the next release. It changes daily, so continuous integration does not use it."""
+
+SUITES = (*STABLE_SUITES, TESTING)
 
 PACKAGES = (
     # a machine

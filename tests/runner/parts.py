@@ -219,7 +219,7 @@ def weekly() -> list[Job]:
     for folder in MACHINE_FOLDERS:
         jobs += _jobs(_selected(folder, "--sizes=weekly"), [], USUAL)
         files = _selected(folder, "-meach_debian")
-        for suite in image.SUITES:
+        for suite in image.STABLE_SUITES:
             if suite != USUAL:
                 left_over = [file for file in files if (file, suite) not in GATE]
                 jobs += _jobs(left_over, ["--no-variants"], suite)
