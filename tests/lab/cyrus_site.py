@@ -33,6 +33,7 @@ chown cyrus:mail /etc/sasldb2
 # System users, which saslauthd checks by PAM. The user cyrus creates the mailboxes.
 useradd --no-create-home --shell /usr/sbin/nologin bert
 printf '%s:{PASSWORD}\\n' bert cyrus | chpasswd
+chage --expiredate -1 cyrus     # Debian 14 creates the account as expired
 adduser --quiet cyrus sasl
 echo START=yes >>/etc/default/saslauthd
 systemctl restart saslauthd

@@ -121,6 +121,25 @@ def test_system_passwords_are_synced_except_root(alice: Node, bob: Node) -> None
     assert "root-of-bob" in bob.read("/etc/shadow") and "root" not in bob.read(accounts.FILE)
 
 
+def test_system_account_is_not_expired_after_a_failover(alice: Node, bob: Node) -> None:
+    """Debian 14 creates cyrus as expired. The administrator runs passwd, and then chage."""
+    for node in (alice, bob):
+        node.change("/etc/shadow", "cyrus:*:1::::::", "cyrus:!*:1:::::1:")
+    alice.change("/etc/shadow", "cyrus:!*", "cyrus:$6$salt$hash-of-cyrus")
+    for old, new in ((":1:\n", ":1:\n"), (":1:\n", "::\n"), ("cyrus:1::::::", "cyrus:1:::::9:")):
+        alice.change("/etc/shadow", old, new)
+        assert follow(alice, bob) == []
+        assert bob.read("/etc/shadow").split()[1] == alice.read("/etc/shadow").split()[1]
+
+
+def test_export_of_an_earlier_release_keeps_the_expiry(alice: Node, bob: Node) -> None:
+    alice.change("/etc/shadow", "cyrus:*:1::::::", "cyrus:$6$salt$hash-of-cyrus:1:::::9:")
+    follow(alice, bob)
+    export = {**json.loads(alice.read(accounts.FILE)), "passwords": {"cyrus": "$6$salt$new-hash"}}
+    assert accounts.receive(bob.machine, CONTENTS, json.dumps(export)) == []
+    assert "cyrus:$6$salt$new-hash:1:::::9:" in bob.read("/etc/shadow")
+
+
 def test_local_accounts_of_the_standby_are_kept(alice: Node, bob: Node) -> None:
     for node in (alice, bob):
         node.useradd("admin", 1000, sudo=True)

@@ -55,11 +55,16 @@ TABLES = (*FIELDS, "members", "passwords", "hosts", "keys", "passed_on")
 
 passwd, shadow, group, gshadow: the line for each human account; group lines omit the members.
 members: the keys are "GROUP:USER".
-passwords: the password hash of each system account that has one.
+passwords: the password hash of each system account that has one, and under "NAME:expiry" the day
+    on which that account expires. Releases up to 1.4 pass such a key on as pending.
 hosts: the keys are lines from /etc/hosts.
 keys: the contents of each user's authorized_keys.
 passed_on: the keys are "TABLE:NAME", for the users and groups that are pending on the exporter.
 """
+
+_EXPIRY = ":expiry"
+_HASH_FIELD, _EXPIRY_FIELD = 1, 7
+"""The positions in a line of /etc/shadow."""
 
 
 class NotMerged(errors.Failed):
@@ -380,14 +385,17 @@ class _Merger:
                     row[3] = ",".join(dict.fromkeys([*kept, *added]))
 
     def _update_passwords(self) -> None:
-        for name in {*self._incoming["passwords"], *self._base["passwords"]}:
-            new, old = self._incoming["passwords"].get(name), self._base["passwords"].get(name)
+        for key in {*self._incoming["passwords"], *self._base["passwords"]}:
+            new, old = self._incoming["passwords"].get(key), self._base["passwords"].get(key)
+            name = key.removesuffix(_EXPIRY)
             user, row = self._rows["passwd"].get(name), self._rows["shadow"].get(name)
             if user is None or row is None or not is_system(user):
                 if new is not None:
-                    self.pending["passwords"][name] = new
-            elif new != old:
-                row[1] = new or "!"
+                    self.pending["passwords"][key] = new
+            elif key == name and new != old:
+                row[_HASH_FIELD] = new or "!"
+            elif new is not None and new != old:
+                row[_EXPIRY_FIELD] = new
 
 
 def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[str, str]
@@ -406,7 +414,8 @@ def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[st
                                  if user in tables["passwd"] or is_human(row))
     for name, row in rows["shadow"].items():
         if name in rows["passwd"] and is_system(rows["passwd"][name]) and len(row[1]) >= 13:
-            tables["passwords"][name] = row[1]          # "*", "!" and "!*" are not hashes
+            tables["passwords"][name] = row[_HASH_FIELD]    # "*", "!" and "!*" are not hashes
+            tables["passwords"][name + _EXPIRY] = row[_EXPIRY_FIELD]
     tables["hosts"] = dict.fromkeys(hosts.shared(
         machine, contents, read_text(machine, hosts.FILE) or "", base.tables["hosts"]), "")
     tables["keys"] = {user: text for user, text in {**base.tables["keys"], **keys}.items()
