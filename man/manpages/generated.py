@@ -32,7 +32,8 @@ def usage() -> List[str]:
             lines.append(f'.SY "{roff.escape(parser.prog)}"')
             if syntax.strip():
                 lines.append(roff.escape(" ".join(syntax.split())))
-    return [*lines, ".YS"]
+            lines.append(".YS")
+    return lines
 
 
 def parameters(agent: Declared) -> List[str]:

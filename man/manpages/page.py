@@ -46,8 +46,8 @@ def render(page: str) -> str:
     title = f'.TH {name.upper()} {section} "" "mailha {mailha.__version__}" "{heading}"'
     comment = '.\\" SPDX-License-Identifier: GPL-2.0-or-later'
     # No hyphenation and no extra spaces, not even after a sentence, because readers copy commands
-    # and names from these pages.
-    return "\n".join([comment, ".nr HY 0", title, ".ad l", ".ss 12 0",
+    # and names from these pages. A newer groff returns to the adjustment AD at each paragraph.
+    return "\n".join([comment, ".nr HY 0", ".ds AD l", title, ".ad l", ".ss 12 0",
                       *_filled(sources()[page], name, _names(name))]) + "\n"
 
 
