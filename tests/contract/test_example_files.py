@@ -222,6 +222,8 @@ def kopano(bob: Sandbox, statement: str) -> List[str]:
 
 def test_apache_agent_finds_the_status_page(bob: Sandbox) -> None:
     shutil.copy(FILES / "server-status.conf", bob.path("/etc/apache2/conf-enabled"))
+    bob.run(["systemd-tmpfiles", "--create", "-"], timeout=LIMIT, check=True,
+            input=(FILES / "apache-directory.conf").read_text())
     parameters = dict(re.findall(r"(configfile|statusurl)=(\S+)",
                                  (EXAMPLES / "kopano-shared-storage/cluster.crm").read_text()))
     environment = {"OCF_ROOT": "/usr/lib/ocf", "OCF_RESOURCE_INSTANCE": "apache",

@@ -59,6 +59,8 @@ Kopano 8.7, and store their mail in MariaDB and on the shared disk.
                  {"203.0.113.101": MYSQL_ADDRESS}),
         NodeFile("kopano-shared-storage/nodes/mariadb-needs-mount.conf",
                  "etc/systemd/system/mariadb.service.d/needs-mount.conf", 0o644),
+        NodeFile("kopano-shared-storage/nodes/apache-directory.conf",
+                 "etc/tmpfiles.d/apache-directory.conf", 0o644),
     )
     main = KOPANO
     everywhere = Product.everywhere | {"apache"}
