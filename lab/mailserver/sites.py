@@ -89,7 +89,7 @@ plugin {
   mail_crypt_save_version = 2
 }"""
 
-_TOWN_DOVECOT_24 = """\
+_USERS_DOVECOT_24 = """\
 passdb passwd-file {
   passwd_file_path = /etc/dovecot/users
 }
@@ -100,9 +100,14 @@ mail_driver = maildir
 mail_home =
 mail_path = ~/Maildir
 mail_inbox_path = .
-mail_plugins = acl mail_crypt
 protocol lmtp {
   auth_username_format = %{user}
+}"""
+"""Virtual users in a file, with Maildir."""
+
+_TOWN_DOVECOT_24 = _USERS_DOVECOT_24 + """
+mail_plugins = acl mail_crypt
+protocol lmtp {
   mail_plugins = acl mail_crypt sieve
 }
 sieve_script personal {
@@ -311,16 +316,19 @@ redis-cli set contact Carla
 """
 """Postfix and Dovecot next to four kinds of databases, with restic for the backup."""
 
-_VIRTUAL_USERS = """
+_VIRTUAL_USERS = f"""
 useradd --uid 5000 --user-group --shell /usr/sbin/nologin vmail
 install -d -o vmail -g vmail /var/vmail
-cat >/etc/dovecot/local.conf <<'END'
-mail_location = maildir:~/Maildir
-service lmtp {
-  unix_listener /var/spool/postfix/private/dovecot-lmtp {
+case $(dovecot --version) in
+    2.3.*) echo 'mail_location = maildir:~/Maildir' ;;
+    *) echo '{_USERS_DOVECOT_24}' ;;
+esac >/etc/dovecot/local.conf
+cat >>/etc/dovecot/local.conf <<'END'
+service lmtp {{
+  unix_listener /var/spool/postfix/private/dovecot-lmtp {{
     user = postfix
-  }
-}
+  }}
+}}
 END
 postconf -e myhostname=mail.shop.example mydestination=localhost inet_protocols=ipv4 \\
     virtual_mailbox_domains=shop.example virtual_transport=lmtp:unix:private/dovecot-lmtp
@@ -335,7 +343,7 @@ echo 'anna@shop.example x' >/etc/postfix/mailboxes
 sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-passwdfile\\)/\\1/' \\
     /etc/dovecot/conf.d/10-auth.conf
 postconf -e virtual_mailbox_maps=texthash:/etc/postfix/mailboxes
-systemctl restart dovecot postfix@-
+systemctl restart dovecot {POSTFIX_UNIT}
 """
 """Postfix and Dovecot with one virtual user. The archives for TOWN contain its packages."""
 

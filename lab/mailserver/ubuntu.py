@@ -22,6 +22,7 @@ from twonode.plan import (
 )
 
 from mailserver.recipe import POSTFIX
+from mailserver.sites import FOR_TOWN, INSTALL
 
 SUITE = "trixie"
 """The first Debian with usable uutils."""
@@ -31,9 +32,10 @@ NETPLAN = "/etc/netplan/50-cloud-init.yaml"
 HOSTS_TEMPLATE = "/etc/cloud/templates/hosts.debian.tmpl"
 
 # With any other data source, cloud-init would ask a metadata server.
+_NO_CLOUD = "\necho 'datasource_list: [NoCloud]' >/etc/cloud/cloud.cfg.d/99-lab.cfg"
+
 # As in Ubuntu 26.04, cp, mv and rm remain those of GNU.
-_AFTER = r"""
-echo 'datasource_list: [NoCloud]' >/etc/cloud/cloud.cfg.d/99-lab.cfg
+_UUTILS = r"""
 for program in /usr/lib/cargo/bin/coreutils/*; do
     name=${program##*/}
     case $name in cp | mv | rm) continue ;; esac
@@ -58,8 +60,21 @@ RECIPE = Recipe(
         "sudo",
     ),
     before=POSTFIX.before,
-    after=POSTFIX.after + _AFTER,
+    after=POSTFIX.after + _NO_CLOUD + _UUTILS,
 )
+
+_SUDO_RS = """
+ln -sf /usr/lib/cargo/bin/sudo /usr/bin/sudo
+ln -sf /usr/lib/cargo/bin/visudo /usr/sbin/visudo
+"""
+
+FOR_TOWN_WITH_RUST = Recipe(
+    "rust",
+    (*FOR_TOWN.packages, "sudo-rs", "rust-coreutils"),
+    before=FOR_TOWN.before,
+    after=f"{FOR_TOWN.after}{INSTALL} sudo-rs rust-coreutils{_SUDO_RS}{_UUTILS}",
+)
+"""FOR_TOWN on machines whose sudo and coreutils are those that Ubuntu 26.04 has chosen."""
 
 # The lists of modules leave out all that would touch disks or packages.
 _USER_DATA = f"""\

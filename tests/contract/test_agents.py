@@ -103,6 +103,10 @@ def machine() -> Iterator[Sandbox]:
     if os.geteuid():
         pytest.skip("the sandbox needs root")
     with Sandbox(image.ensure(SUITE)) as sandbox:
+        if SUITE == image.TESTING:
+            # crm_resource of Pacemaker 3.0.1 aborts without the system's D-Bus.
+            run(sandbox, "sh", "-ec", "mkdir -p /run/dbus; dbus-uuidgen --ensure; "
+                "dbus-daemon --system --fork").check_returncode()
         with storage_for_cyrus(sandbox):
             yield sandbox
 

@@ -5,9 +5,12 @@ import pytest
 
 from bare_machines import set_up_unattended
 from journeys import healthy, messages_to, switch_over
+from labs import SUITE
 from mail_programs import fetchmail, reconnecting_client, send_to, wait_until_listed
-from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, SHOP
+from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, POSTFIX_UNIT, SHOP
+from mailserver.ubuntu import FOR_TOWN_WITH_RUST
 from twonode.chassislog import IPMI
+from twonode.image import TESTING
 from waiting import wait_for
 from whole_sites import sh, site, words
 
@@ -15,16 +18,19 @@ ANNA, BERT = "anna@shop.example", "bert@shop.example"
 
 WITH_BERT = f"""{SHOP}
 sed -i 'p; s/anna/bert/g' /etc/dovecot/users /etc/postfix/mailboxes
-systemctl reload dovecot postfix@-
+systemctl reload dovecot {POSTFIX_UNIT}
 """
 """bert gets no mail before the power cut, so his client only waits."""
 
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("js", FOR_TOWN, WITH_BERT) as lab:
+    has_rust = SUITE == TESTING
+    with site("js", FOR_TOWN_WITH_RUST if has_rust else FOR_TOWN, WITH_BERT) as lab:
         for node in lab.plan.nodes:
             sh(lab, node, f"{INSTALL} nftables")
+            versions = sh(lab, node, "sudo --version 2>&1; stat --version")
+            assert ("sudo-rs" in versions, "uutils" in versions) == (has_rust, has_rust)
         yield lab
 
 

@@ -94,6 +94,18 @@ They start in this order. A fix voids all verdicts, so the files that depend on 
 first, and then the longest. Together they should take less than two and a half hours on two cores.
 """
 
+ON_TESTING = (
+    "tests/lab/test_journey_cyrus.py",
+    "tests/lab/test_journey_short.py",
+    "tests/contract/test_packages.py",
+    "tests/contract/test_agents.py",
+    "tests/contract/test_fence_agents.py",
+    "tests/contract/test_examples.py",
+    "tests/contract/test_example_files.py",
+    "tests/contract/test_man_pages.py",
+)
+"""The files of `testing`. They run whole, on Debian testing."""
+
 KERNELS = ("kernels*", "journey_drbd", "journey_san")
 """The files whose machines are emulated, and run kernels of their own."""
 
@@ -206,6 +218,10 @@ def release() -> list[Job]:
     return jobs
 
 
+def testing() -> list[Job]:
+    return _jobs(ON_TESTING, [], image.TESTING)
+
+
 def tools() -> list[Job]:
     return _jobs(_selected("tests/lab", "--sizes=tools"), [])
 
@@ -250,6 +266,7 @@ def whole_files(paths: Sequence[str]) -> list[Job]:
 
 
 PARTS: dict[str, Callable[[], list[Job]]] = {
+    "testing": testing,
     "tools": tools,
     "all": everything,
     "quick": quick,

@@ -15,6 +15,7 @@ import this_host
 from runner import job, parts, verdicts
 from runner.job import CHECKOUT, Capacity, Job
 from runner.run import Run
+from twonode import image
 
 EVERY_KIND = """
 def test_good(): pass
@@ -330,8 +331,17 @@ def test_each_name_in_the_tables_matches_a_file():
         assert list(CHECKOUT.glob(f"tests/lab/test_{name}.py")), name
     for name in (*parts.QUICK_CONTRACT, *parts.ANYWHERE):
         assert (CHECKOUT / f"tests/contract/test_{name}.py").exists()
-    for file, _ in parts.GATE:
+    for file in (*dict(parts.GATE), *parts.ON_TESTING):
         assert (CHECKOUT / file).exists()
+
+
+def test_only_its_own_part_needs_debian_testing(monkeypatch):
+    monkeypatch.setattr(parts, "_selected", lambda folder, option: parts._files(folder))
+    monkeypatch.setattr(parts, "USUAL", "bookworm")
+    monkeypatch.delenv("LAB_SUITE", raising=False)
+    others = [*parts.everything(), *parts.release(), *parts.weekly(), *parts.tools()]
+    assert image.TESTING not in {one.suite for one in others}
+    assert {one.suite for one in parts.PARTS["testing"]()} == {image.TESTING}
 
 
 def test_help_and_workflow_name_every_journey():
