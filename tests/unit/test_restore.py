@@ -474,8 +474,17 @@ def test_sudo_rule_of_an_older_backup_is_only_named_for_visudo(saved):
 
 def test_sudo_rights_that_a_backup_records_are_restored_unless_ignored(saved):
     file, described = "/etc/sudoers.d/web", description.read(Machine(str(saved)))
-    described.sudo = {"web": {"files": [file], "is_of_site": True, "rights": {"rules": ["/bin/a"]}}}
+    rights = {"rules": ["/bin/a"], "defaults": "env_reset"}
+    described.sudo = {"web": {"files": [file], "is_of_site": True, "rights": rights}}
     description.write(Machine(str(saved)), described)
     rules = ExtractedBackup(str(saved)).sudo_rules
     assert sudo_rules.describe(rules) == [f"web ALL=/bin/a (from {file})"]
     assert ExtractedBackup(str(saved), [file]).sudo_rules == {}
+
+
+def test_sudo_rule_that_1_4_recorded_from_sudo_rs_is_only_named_for_visudo(saved):
+    file, described = "/etc/sudoers.d/web", description.read(Machine(str(saved)))
+    described.sudo = {"web": {"files": [file], "is_of_site": True, "rights": {"rules": ["/bin/a"]}}}
+    description.write(Machine(str(saved)), described)
+    [warning] = sudo_rules.install(Machine("/none"), ExtractedBackup(str(saved)).sudo_rules)
+    assert "defaults; check this, and add it with visudo: the rules for web (from" in warning

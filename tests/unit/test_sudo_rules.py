@@ -26,6 +26,7 @@ zabbix:x:121:121::/var/lib/zabbix:/bin/false
 LISTING = b"User suite may run the following commands on a:\n    (vmail) /usr/bin/doveadm s3cret\n"
 NO_RULE = b"User suite is not allowed to run sudo on b.\n"
 ASK = ["sh", "-ec", sudo.LIST]
+ORIGINAL, SUDO_RS = b"Sudo version 1.9.13p3\n", b"sudo-rs 0.2.15\n"
 
 
 @pytest.fixture
@@ -37,6 +38,7 @@ def pair():
         machine.write("/etc/passwd", PASSWD)
         machine.write("/etc/group", "root:x:0:\nwww-data:x:33:\nstaff:x:50:suite\n")
         machine.write("/root/answers", "", 0o600)
+        machine.children.answer(sudo.VERSION, stdout=ORIGINAL)
         machine.children.answer(ASK, stdout=LISTING if machine is pair.alice else NO_RULE)
     return pair
 
@@ -105,3 +107,49 @@ def test_copies_of_1_3_without_an_original_are_a_note(pair):
         machine.write(FILE, f"{sudo.UNVERIFIED_HEADER}\n{RULE}")
         machine.children.answer(ASK, stdout=LISTING)
     assert reported(pair) == [("sudo-granted", "note", "alice"), ("sudo-granted", "note", "bob")]
+
+
+@pytest.mark.parametrize("version", [SUDO_RS, b""])
+@pytest.mark.parametrize("node", ["alice", "bob"])
+def test_setup_copies_no_rule_if_a_node_has_another_sudo(pair, node, version):
+    pair.alice.write(FILE, RULE)
+    pair.bob.children.answer(["unshare"], stdout=LISTING)
+    getattr(pair, node).children.answer(sudo.VERSION, stdout=version)
+    assert reported(pair)
+    result = pair.run(SETUP)
+    said = " ".join((result.out + result.err).split())
+    assert result.code == 0 and "not the original sudo" in said and "add it with visudo" in said
+    assert not pair.bob.glob("/etc/sudoers.d/*")
+
+
+def test_rule_in_the_own_file_of_sudo_rs_is_reported(pair):
+    pair.alice.write("/etc/sudoers-rs", RULE)
+    pair.alice.children.answer(sudo.VERSION, stdout=SUDO_RS)
+    assert reported(pair) == [("sudo-rule", "note", "alice")]
+
+
+@pytest.mark.parametrize("with_copy", ["alice", "bob"])
+@pytest.mark.parametrize(
+    "command, answer",
+    [
+        (sudo.VERSION, SUDO_RS),
+        (ASK, b"Matching Defaults entries for suite on a:\n    noexec\n\n" + LISTING),
+        (ASK, LISTING.replace(b"vmail", b"ALL, !root")),
+    ],
+)
+def test_copy_that_1_4_made_with_sudo_rs_is_a_warning(pair, with_copy, command, answer):
+    copy = getattr(pair, with_copy)
+    for machine in (pair.alice, pair.bob):
+        machine.write(FILE, f"{sudo.HEADER}\n{RULE}" if machine is copy else RULE)
+        machine.children.answer(ASK, stdout=LISTING)
+    assert not reported(pair)
+    copy.other.children.answer(command, stdout=answer)
+    assert ("sudo-granted", "warning", with_copy) in reported(pair)
+
+
+def test_further_rule_on_the_active_node_puts_no_copy_in_doubt(pair):
+    pair.alice.write(FILE, f"{sudo.HEADER}\n{RULE}")
+    pair.alice.children.answer(ASK, stdout=LISTING + b"    (root) /bin/true\n")
+    pair.bob.write(FILE, RULE)
+    pair.bob.children.answer(ASK, stdout=LISTING)
+    assert reported(pair) == [("sudo-rule", "note", "bob")]

@@ -43,6 +43,18 @@ def read(machine: Machine, listed: str) -> dict[str, Any]:
     return rules
 
 
+def from_backup(recorded: Rules) -> dict[str, Any]:
+    """Return the Rules of a backup. Release 1.4 recorded those of sudo-rs, without any default."""
+    rules = {}
+    for name, members in recorded.items():
+        account = documents.load(SudoAccount, members)
+        if not account.error and not account.rights.defaults:
+            account.rights = SudoRights()
+            account.error = "the backup does not record sudo's defaults"
+        rules[name] = asdict(account)
+    return rules
+
+
 @remote("sudo_rules.missing")
 def _missing(machine: Machine, rules: Rules) -> Rules:
     def is_equal(name: str) -> bool:

@@ -16,6 +16,9 @@ from mailha.sync.system_accounts import ADMIN_GROUPS, HUMAN_IDS, Rows
 
 LARGEST = 64 << 20
 
+SUDOERS = ("/etc/sudoers", "/etc/sudoers-rs")
+"""The main files of sudo. sudo-rs prefers the second one, if it exists."""
+
 FIELDS = {"group": 4, "gshadow": 4, "shadow": 9, "passwd": 7}
 """The account files, each with its number of fields, in the order in which they are written.
 
@@ -74,8 +77,8 @@ def read_lines(machine: Machine, table: str) -> list[str]:
 def read_sudoers(machine: Machine) -> set[str]:
     """Return the users and %groups that are listed in sudoers."""
     sudoers: set[str] = set()
-    for path in ("/etc/sudoers", *(f"/etc/sudoers.d/{name}"
-                                   for name in machine.files.names("/etc/sudoers.d"))):
+    included = [f"/etc/sudoers.d/{name}" for name in machine.files.names("/etc/sudoers.d")]
+    for path in (*SUDOERS, *included):
         with suppress(errors.Failed):
             for line in (read_text(machine, path) or "").replace("\\\n", " ").splitlines():
                 users, _, rest = line.partition("#")[0].strip().partition("=")

@@ -3,6 +3,9 @@
 
 Each machine keeps its own sudo configuration, and a line means nothing without the rest of it. So
 only `sudo -l` says what an account may do. The files are searched just for the accounts to ask for.
+
+That works only with the original sudo. The listing of sudo-rs has no defaults, and only the names
+of aliases, so two listings can be equal although the rights differ.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.site.packages import SITE, kind_of
 from mailha.site.places import is_within, matches, read_text
-from mailha.sync.account_files import is_system, members_of, read_rows
+from mailha.sync.account_files import SUDOERS, is_system, members_of, read_rows
 from mailha.sync.system_accounts import (
     ADMIN_GROUPS,
     GROUPS,
@@ -47,7 +50,13 @@ TIMEOUT = 15.0
 MAX_MEMBERS = 20
 """A larger group consists of persons, and asking for each would take too long."""
 
+VERSION = ["sudo", "-V"]
+
 LIST = 'sudo -n -l -U "$1"; printf "\\0"; sudo -n -ll -U "$1"'
+
+
+class OtherSudo(errors.Failed):
+    """The machine's sudo is not the original one."""
 
 
 @dataclass
@@ -70,7 +79,7 @@ class SudoAccount:
 
     files: those of sudo that name it. copies, unverified: those of them with each of our headers.
     is_of_site: False if the account or one of the files belongs to the machine.
-    error: why its rights are unknown.
+    error: why its rights are unknown. has_other_sudo: True if that error is OtherSudo.
     """
 
     files: list[str] = field(default_factory=list)
@@ -79,6 +88,7 @@ class SudoAccount:
     is_of_site: bool = False
     rights: SudoRights = field(default_factory=SudoRights)
     error: str = ""
+    has_other_sudo: bool = False
 
 
 def collect(machine: Machine, site: Contents) -> dict[str, SudoAccount]:
@@ -102,27 +112,42 @@ def read(machine: Machine, site: Contents) -> dict[str, SudoAccount]:
     deadline = machine.clock.monotonic() + TIMEOUT
     for name, account in result.items():
         try:
-            account.rights = ask(machine, name, max(0.1, deadline - machine.clock.monotonic()))
+            account.rights = ask(machine, name, deadline)
         except errors.Failed as error:
-            account.error = error.reason
+            account.error, account.has_other_sudo = error.reason, isinstance(error, OtherSudo)
     return result
+
+
+def require_original(machine: Machine, deadline: float) -> None:
+    """Raise OtherSudo unless sudo is the original program. Raises errors.Failed."""
+    version = _output(machine, VERSION, deadline).partition("\n")[0]
+    if not version.startswith("Sudo version "):
+        program = errors.printable(version) or "this program"
+        raise OtherSudo(f"{program} is not the original sudo, and may not list all limits")
+
+
+def _output(machine: Machine, command: Sequence[str], deadline: float, stdin: str = "") -> str:
+    timeout = max(0.1, deadline - machine.clock.monotonic())
+    try:
+        result = machine.children.run(command, timeout=timeout, stdin=os.fsencode(stdin))
+    except ChildFailed as error:
+        said = os.fsdecode(error.stderr).strip().rpartition("\n")[2]
+        raise errors.Failed(errors.printable(said) or error.reason) from None
+    return os.fsdecode(result.stdout)
 
 
 def ask(
     machine: Machine,
     name: str,
-    timeout: float = TIMEOUT,
+    deadline: float | None = None,
     wrapper: Sequence[str] = (),
     stdin: str = "",
 ) -> SudoRights:
     """Ask sudo for the rights of an account. Raises errors.Failed."""
+    deadline = deadline or machine.clock.monotonic() + TIMEOUT
+    require_original(machine, deadline)
     command = [*wrapper, "sh", "-ec", LIST, "sh", name]
-    try:
-        output = machine.children.run(command, timeout=timeout, stdin=os.fsencode(stdin)).stdout
-    except ChildFailed as error:
-        said = os.fsdecode(error.stderr).strip().rpartition("\n")[2]
-        raise errors.Failed(errors.printable(said) or error.reason) from None
-    short, _, long = os.fsdecode(output).partition("\0")
+    short, _, long = _output(machine, command, deadline, stdin).partition("\0")
     sections = dict(re.findall(r"(?m)^(\w+) .*:\n((?: .*\n)+)", short))
     if "User" not in sections:
         if "is not allowed to run sudo" not in short:
@@ -161,7 +186,7 @@ def named_accounts(machine: Machine, site: Contents) -> dict[str, SudoAccount]:
 
 
 def _read_files(machine: Machine) -> dict[str, str]:
-    texts, patterns = {}, [FILE, f"{DIRECTORY}/*"]
+    texts, patterns = {}, [*SUDOERS, f"{DIRECTORY}/*"]
     for pattern in patterns:  # the list grows
         for path in matches(machine, os.path.normpath(pattern)):
             if path in texts or (pattern.endswith("*") and re.search(r"(\.[^/]*|~)$", path)):
@@ -225,14 +250,14 @@ def find_problems(
                     yield _granted(node, name, account.unverified, WARNING)
                 elif other.unverified or is_unknown:  # no original is left to compare with
                     yield _granted(node, name, account.unverified, NOTE)
-        if theirs.copies and set(second.rules) - set(first.rules) and not is_unknown:
-            yield _granted(standby, name, theirs.copies, WARNING)
+            if account.copies and _may_grant_more(account, other, is_standby=node == standby):
+                yield _granted(node, name, account.copies, WARNING)
         if not ours.is_of_site:
             continue
         why = "After a failover, a program that relies on sudo may fail."
         if is_unknown:
             text = f"sudo does not list the rights of {name}: {ours.error or theirs.error}"
-            remedy = f"compare 'sudo -ll -U {name}' on both nodes"
+            remedy = f"compare the rules and defaults for {name} in sudo's files on both nodes"
             node = active if ours.error else standby
             yield Finding(catalog.SUDO_RULE, NOTE, text, why, remedy, node)
         elif first.rules and (first.rules, first.defaults) != (second.rules, second.defaults):
@@ -241,13 +266,29 @@ def find_problems(
             yield Finding(catalog.SUDO_RULE, NOTE, text, why, BY_SETUP, standby)
 
 
+def _may_grant_more(copy: SudoAccount, other: SudoAccount, *, is_standby: bool) -> bool:
+    """Return True if a copy with HEADER is in doubt. Release 1.4 wrote one with sudo-rs, too."""
+    if copy.has_other_sudo or other.has_other_sudo:
+        return True
+    if copy.error or other.error or not copy.rights.rules:
+        return False
+    added = set(copy.rights.rules) - set(other.rights.rules)
+    if added and is_standby:
+        return True
+    if other.copies or not other.rights.rules:  # no original is left to compare with
+        return False
+    # On the active node, a further rule is the administrator's own; a different one may not be.
+    lacking = set(other.rights.rules) - set(copy.rights.rules)
+    return bool(added and lacking) or copy.rights.defaults != other.rights.defaults
+
+
 def _granted(node: str, name: str, files: list[str], level: str) -> Finding:
     return Finding(
         catalog.SUDO_GRANTED,
         level,
         f"on {node}, sudo may allow {name} more than the original of {errors.join_names(files)}",
         "mailha has written this copy, but sudo does not show that the original grants the same.",
-        f"compare 'sudo -ll -U {name}' on both nodes; then remove the copy, or correct it with "
-        "'visudo -f' and delete its first line",
+        "compare it with sudo's files on the other node, including Defaults and aliases; then "
+        "remove the copy, or correct it with 'visudo -f' and delete its first line",
         node,
     )

@@ -30,6 +30,7 @@ from mailha.site import closed_ports, spare
 from mailha.site.backup import layout
 from mailha.site.docker import engine
 from mailha.site.places import is_within, matches, read_text, topmost
+from mailha.steps import sudo_rules
 from mailha.steps import skeleton
 from mailha.steps.state import MOVED
 from mailha.steps.users import AccountFiles
@@ -117,7 +118,7 @@ class ExtractedBackup:
     @property
     def sudo_rules(self) -> dict[str, Any]:
         """Description.sudo. --ignore FILE leaves out the accounts that this file names."""
-        rules = dict(self.facts.sudo or {})
+        rules = sudo_rules.from_backup(self.facts.sudo or {})
         if self.facts.sudo is None:
             for name, account in sudo.named_accounts(self.files, self.site).items():
                 account.error = "the backup does not record what sudo allowed"
