@@ -13,7 +13,7 @@ from pathlib import Path
 
 import drbd_records
 
-from mailha.check.disk_access import SHOW_PATHS
+from mailha.check.disk_access import SHOW_MAPS, SHOW_PATHS
 from mailha.steps.luns import COLUMNS
 
 FILE = Path(__file__).parent / "unit/data/san/iscsi.txt"
@@ -31,11 +31,11 @@ LINKS = (
     "/dev/san /sys/devices/platform/host*/session*/target*/*/block/*/device -maxdepth 1 "
     "-type l ! -lname '*ubd*' ! -lname '*loop*' -printf '%p %l\\n' 2>/dev/null | sort"
 )
-PATHS = shlex.join(SHOW_PATHS)
+PATHS, MAPS = shlex.join(SHOW_PATHS), shlex.join(SHOW_MAPS)
 DISKS = shlex.join(["lsblk", "--json", "--paths", *COLUMNS])
 LAYERS = f"lsblk --inverse {VOLUME} --json --bytes --paths --output NAME,TYPE,SIZE"
 
-COMMANDS = (FILES, LINKS, PATHS, DISKS, LAYERS)
+COMMANDS = (FILES, LINKS, PATHS, MAPS, DISKS, LAYERS)
 
 
 def output(state: str, command: str) -> str:

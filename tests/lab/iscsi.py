@@ -6,7 +6,10 @@ The target runs on the lab's outside machine.
 
 from __future__ import annotations
 
+import re
 import shutil
+import textwrap
+from pathlib import Path
 
 from bare_machines import booted
 from mirrored import LONG_PAUSE, LONG_TIMEOUT, query
@@ -25,14 +28,9 @@ PORTALS = {network: network.address(240) for network in (LAN, MANAGEMENT)}
 
 IQN = "iqn.2027-01.example.town"
 
-MULTIPATH = """\
-defaults {{
-    find_multipaths yes
-    no_path_retry queue
-}}
-multipaths {{
-{aliases}}}
-"""
+MANUAL = Path(__file__).parents[2] / "docs/san.md"
+
+MULTIPATH = textwrap.dedent(re.search(r"(?m)^ +defaults \{\n(.+\n)+", MANUAL.read_text())[0])
 
 ALIAS = """\
     multipath {{
@@ -48,6 +46,9 @@ LAB_NAMES = 'ENV{DM_UUID}=="mpath-*", SYMLINK+="san-$env{DM_NAME}"\n'
 class San(Kernels):
     """disks: the MiB of each empty LUN. Its map is /dev/mapper/NAME, and also /dev/san-NAME."""
 
+    identity = "vendor_id=IET,product_id=VIRTUAL-DISK"
+    """What the LUNs claim to be. multipath has no built-in entry for tgt's own names."""
+
     def __init__(self, name, *, disks, layers, provision, **options):
         self.luns = dict(disks)
         super().__init__(
@@ -58,10 +59,14 @@ class San(Kernels):
             **options,
         )
 
-    def _configure(self, node, disk):
+    def multipath_conf(self, settings=MULTIPATH):
+        """Return the text of multipath.conf: the settings, and the aliases of the LUNs."""
         aliases = [ALIAS.format(lun=lun, name=name) for lun, name in enumerate(self.luns, 1)]
+        return f"{settings}multipaths {{\n{''.join(aliases)}}}\n"
+
+    def _configure(self, node, disk):
         for path, text in {
-            "etc/multipath.conf": MULTIPATH.format(aliases="".join(aliases)),
+            "etc/multipath.conf": self.multipath_conf(),
             "etc/iscsi/initiatorname.iscsi": f"InitiatorName={IQN}:{node}\n",
             "usr/lib/udev/rules.d/90-lab.rules": LAB_NAMES,
             # These machines have no initramfs, which would load them.
@@ -102,6 +107,7 @@ class San(Kernels):
         for lun, (name, size) in enumerate(self.luns.items(), 1):
             commands.append(f"truncate --size {size}M /srv/{name}")
             commands.append(f"tgtadm --mode logicalunit --op new -t 1 --lun {lun} -b /srv/{name}")
+            commands.append(f"tgtadm -m logicalunit --op update -t 1 -l {lun} -P {self.identity}")
         commands.append("tgtadm --mode target --op bind --tid 1 --initiator-address ALL")
         commands.append("tgtadm --mode system --op update --name State --value ready")
         self.client("sh", "-eu", input="\n".join(commands))

@@ -13,8 +13,8 @@ import pytest
 import san_records
 from bare_machines import machines
 from drbd_pair import shows
-from iscsi import San
-from san_records import MAP, VOLUME
+from iscsi import MULTIPATH, San
+from san_records import MAP, MAPS, VOLUME
 from twonode import evidence
 from twonode.plan import LAN, MANAGEMENT
 from whole_sites import sh
@@ -31,10 +31,19 @@ node = machine.Machine()
 print(disk_access.collect(node, disks.device_number(node, "{VOLUME}"), "{VOLUME}", []))'
 """
 
+IN_DEFAULTS = "defaults {\n find_multipaths yes\n no_path_retry queue\n}\n"
+"""The settings in the manual of 1.4.0."""
+
+
+class Array(San):
+    """multipath's built-in entry for this array ends the queueing after six path checks."""
+
+    identity = "vendor_id=EMC,product_id=SYMMETRIX"
+
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with machines("ss", lambda node, disk: None, disks={"mail": 64}, kind=San) as lab:
+    with machines("ss", lambda node, disk: None, disks={"mail": 64}, kind=Array) as lab:
         sh(lab, "alice", f"vgcreate san {MAP}; lvcreate -n mail -L 32M san; mkfs.ext4 -q {VOLUME}")
         sh(lab, "bob", "vgchange --activate y san")
         yield lab
@@ -49,9 +58,43 @@ def test_reads_of_a_hung_disk_leave_one_waiting_process(lab):
     assert sh(lab, "alice", f"blkid -s UUID -o value {VOLUME}") in sh(lab, "bob", READ)
 
 
+def configure_bob(lab, settings, queueing):
+    """Follow the remedy of disk-no-queue, and wait for its effect."""
+    lab.copy_in("bob", "/etc/multipath.conf", lab.multipath_conf(settings).encode(), 0o644)
+    sh(lab, "bob", "multipathd reconfigure")
+    shows(lab, "bob", MAPS, f"dm-0 {queueing}")
+
+
+def test_only_the_file_of_the_manual_outlasts_the_limit_of_the_array(lab):
+    configure_bob(lab, IN_DEFAULTS, "6 chk")
+    assert "queue_limit='6 chk'" in sh(lab, "bob", READ)
+    assert "queue_limit=''" in sh(lab, "alice", READ)
+    read = f"dd if={VOLUME} of=/dev/null iflag=direct bs=4k count=1; echo $? >/run/code"
+    for node in ("alice", "bob"):
+        lab.cut_paths(node)
+        lab.wait_for_paths(node, 0)
+        sh(lab, node, f"touch /run/code; (set +e; {read}) </dev/null >/dev/null 2>&1 &")
+    shows(lab, "bob", "cat /run/code", "1")
+    assert sh(lab, "alice", "cat /run/code") == ""
+    for node in ("alice", "bob"):
+        lab.heal_paths(node)
+        lab.wait_for_paths(node)
+    shows(lab, "alice", "cat /run/code", "0")
+
+    sh(lab, "bob", f"mount {VOLUME} /mnt")
+    configure_bob(lab, MULTIPATH, "on")
+    sh(lab, "bob", "echo mail >/mnt/file; sync /mnt/file; umount /mnt")
+    assert "queue_limit=''" in sh(lab, "bob", READ)
+
+
 def states(lab):
     """Bring bob into each state, and yield its name."""
     yield "healthy"
+    configure_bob(lab, IN_DEFAULTS, "6 chk")
+    yield "queue only in defaults"
+    configure_bob(lab, MULTIPATH.replace("queue", "fail"), "off")
+    yield "no queue"
+    configure_bob(lab, MULTIPATH, "on")
     lab.cut_paths("bob", [LAN])
     lab.wait_for_paths("bob", 1)
     yield "one path lost"

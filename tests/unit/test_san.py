@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 
 import pytest
 import san_records
@@ -41,8 +42,9 @@ def in_state(tmp_path_factory, monkeypatch):
         tree.directory("/dev")
         (tree.root / "dev/dm-1").write_bytes(start)
         tree.machine.children = FakeMachine().children
-        paths = san_records.output(state, san_records.PATHS)
-        tree.machine.children.answer(disk_access.SHOW_PATHS, stdout=paths.encode())
+        for command in (disk_access.SHOW_PATHS, disk_access.SHOW_MAPS):
+            output = san_records.output(state, shlex.join(command))
+            tree.machine.children.answer(command, stdout=output.encode())
         return tree.machine
 
     return make
@@ -101,6 +103,32 @@ def test_one_lost_path_alerts_and_refuses_no_switchover(in_state, node, state, u
     assert not any(readiness([finding], "alice"))
     [alert] = topics.problems([finding], was_fault=False, is_updating=False)
     assert alert.grace == 0
+
+
+@pytest.mark.parametrize("node", ["alice", "bob"])
+@pytest.mark.parametrize("state, shown", [("queue only in defaults", "6 chk"), ("no queue", "off")])
+def test_map_that_does_not_queue_is_reported_and_refuses_nothing(in_state, node, state, shown):
+    healthy = access(in_state("healthy"))
+    [finding] = findings(**{"alice": healthy, "bob": healthy, node: access(in_state(state))})
+    assert (finding.check, finding.level, finding.node) == ("disk-no-queue", "warning", node)
+    assert f"'{shown}'" in finding.found and not any(readiness([finding], "alice"))
+
+
+@pytest.mark.parametrize(
+    "output, limit, is_unknown",
+    [
+        (b"dm-7 off\ndm-0 on\n", "", False),
+        (b"dm-0 -\n", "-", False),
+        (b"dm-0 25 sec\n", "25 sec", False),
+        (b"dm-0 always\n", "", True),
+        (b"timeout\n", "", True),
+    ],
+)
+def test_only_a_known_answer_about_the_mail_disk_counts(in_state, output, limit, is_unknown):
+    machine, unknown = in_state("healthy"), []
+    machine.children.answer(disk_access.SHOW_MAPS, stdout=output)
+    seen = disk_access.collect(machine, device_number(machine, VOLUME), VOLUME, unknown)
+    assert (seen.queue_limit, bool(unknown), seen.problem) == (limit, is_unknown, "")
 
 
 def test_standby_with_the_old_size_of_a_volume_refuses_a_switchover(in_state):

@@ -11,6 +11,7 @@ from __future__ import annotations
 import fcntl
 import mmap
 import os
+import re
 import uuid
 from dataclasses import dataclass, field
 
@@ -28,6 +29,10 @@ LOCK = "/run/mailha/disk-read"
 SHOW_PATHS = ["multipathd", "show", "paths", "raw", "format", "%d %t %T"]
 """Prints the name of each path, its state in the map, and the result of its last test."""
 
+SHOW_MAPS = ["multipathd", "show", "maps", "raw", "format", "%d %Q"]
+"""Prints the name of each map, and how long it queues without a path: "on" (without a limit), "off"
+or "-" (not at all), "12 chk" (for so many path checks), or "7 sec" (the rest of that time)."""
+
 READ_SIZE = 68 << 10
 
 SUPERBLOCKS = ((b"XFSB", 0, 32), (b"\x53\xef", 1080, 1128), (b"_BHRfS_M", 65600, 65568))
@@ -44,6 +49,7 @@ class DiskAccess:
     uuid: that of the file system; "" if there is none, or if its type is unknown.
     luns: the WWIDs of the SAN disks below it. A snapshot has the same UUID, but another WWID.
     paths, lost_paths: the kernel's names of all paths to these disks, and of the failed ones.
+    queue_limit: what SHOW_MAPS prints for a map that would fail its requests, or "".
     """
 
     problem: str = ""
@@ -52,6 +58,7 @@ class DiskAccess:
     luns: list[str] = field(default_factory=list)
     paths: list[str] = field(default_factory=list)
     lost_paths: list[str] = field(default_factory=list)
+    queue_limit: str = ""
 
 
 def collect(machine: Machine, number: str, device: str, unknown: list[str]) -> DiskAccess:
@@ -68,6 +75,7 @@ def collect(machine: Machine, number: str, device: str, unknown: list[str]) -> D
     if chain.maps:
         with errors.recorded_in(unknown):
             _add_lost_paths(machine, chain.maps, access)
+            _add_queue_limit(machine, chain.maps, access)
     # In a container, the backing file of a loop device is out of sight.
     faults = [fault for fault in chain.faults if fault.remedy != disks.BACKING_FILE_REMEDY]
     if faults:
@@ -91,6 +99,17 @@ def _add_lost_paths(machine: Machine, maps: list[str], access: DiskAccess) -> No
         if name in paths and ("failed" in states or "faulty" in states):
             access.lost_paths.append(name)
     access.lost_paths.sort()
+
+
+def _add_queue_limit(machine: Machine, maps: list[str], access: DiskAccess) -> None:
+    """multipath.conf is not enough: the built-in entry of an array overrides its defaults."""
+    output = os.fsdecode(machine.children.run(SHOW_MAPS, timeout=TIMEOUT).stdout)
+    answers = dict(re.findall(r"(?m)^(\S+) (on|off|-|\d+ chk|\d+ sec) *$", output))
+    for name in maps:
+        if name not in answers:
+            raise errors.Failed(f"'multipathd show maps' does not show whether {name} queues")
+        if answers[name] != "on":
+            access.queue_limit = answers[name]
 
 
 def _read(machine: Machine, device: str, access: DiskAccess) -> None:

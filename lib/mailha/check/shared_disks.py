@@ -42,6 +42,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             elif access and access.lost_paths:
                 yield _lost_paths(node, device, access)
         yield from _missing_paths(device, readable)
+        yield from _queue_limits(device, readable)
         for source in sorted(active.intersection(readable)):
             for node in sorted(readable.keys() - active):
                 yield from _differences(device, source, node, readable)
@@ -73,6 +74,21 @@ def _lost_paths(node: str, device: str, access: DiskAccess) -> Finding:
         PATH_REMEDY,
         node,
     )
+
+
+def _queue_limits(device: str, readable: dict[str, DiskAccess]) -> Iterator[Finding]:
+    for node, access in readable.items():
+        if access.queue_limit:
+            yield Finding(
+                catalog.DISK_NO_QUEUE,
+                WARNING,
+                f"on {node}, multipath does not wait for a path to {device} without a limit: "
+                f"multipathd shows the queueing as '{access.queue_limit}'",
+                "In an outage of the SAN, the mail services get I/O errors instead of waiting.",
+                "put 'no_path_retry queue' into the section 'overrides' of /etc/multipath.conf, as "
+                f"in {SAN_MANUAL}, and run: multipathd reconfigure",
+                node,
+            )
 
 
 def _differences(
