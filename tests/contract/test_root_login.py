@@ -54,7 +54,7 @@ def test_lines_of_the_manual_admit_root_only_from_the_nodes(machines):
     machines.bob.write("/root/sshd_config", f"PermitRootLogin no\n{lines}")
     for client, is_refused in (("192.0.2.11", False), ("192.0.2.13", True)):
         settings = machines.bob.sh(f"sshd -T -f /root/sshd_config -C addr={client}")
-        assert ("permitrootlogin no\n" in settings) == is_refused
+        assert ("permitrootlogin no\n" in settings.lower()) == is_refused
 
 
 @pytest.mark.weekly

@@ -45,7 +45,7 @@ def public_key(machine: Machine) -> str:
 def ssh_settings(node: Node, address: str) -> dict[str, str]:
     """Return what root's ssh uses for an address, such as "hostname" and "port"."""
     output = node.run(["ssh", "-G", "-l", "root", "--", address])
-    return dict(re.findall(r"(?m)^(\w+) (.*)", output))
+    return {name.lower(): value for name, value in re.findall(r"(?m)^(\w+) (.*)", output)}
 
 
 def known_name(machine: Machine, address: str) -> str:

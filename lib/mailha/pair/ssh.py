@@ -105,7 +105,8 @@ def _has_agent(machine: Machine, address: str) -> bool:
     if os.environ.get("SSH_AUTH_SOCK"):
         return True
     query = ["ssh", "-G", "-l", "root", "--", address]
-    return b"\nidentityagent " in run_ssh_client(machine, query, timeout=PENALTY_TIMEOUT).stdout
+    settings = run_ssh_client(machine, query, timeout=PENALTY_TIMEOUT).stdout
+    return b"\nidentityagent " in settings.lower()
 
 
 def run_ssh_client(

@@ -72,7 +72,7 @@ def _sshd_port(node: Node, preferred: str) -> str:
     else:
         output = node.attempt(["sshd", "-T"]).stdout  # fails without /run/sshd, or without OpenSSH
     ports: list[str] = re.findall(
-        r"(?m)^(?:listenaddress |Listen=)(?!127\.|\[::1])\S+:(\d+)\b", output
+        r"(?mi)^(?:listenaddress |Listen=)(?!127\.|\[::1])\S+:(\d+)\b", output
     )
     return ports[0] if ports and preferred not in ports else preferred
 
