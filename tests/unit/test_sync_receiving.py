@@ -396,6 +396,21 @@ def test_postmap_builds_only_tables_that_are_not_replicated(
     assert commands == ["postmap lmdb:/etc/postfix/virtual"]
 
 
+@pytest.mark.parametrize("directory", ["/etc/postfix", "$config_directory", "${config_directory}"])
+@pytest.mark.parametrize("kind", ["lmdb", "cdb"])
+def test_excluded_table_is_built_although_one_of_an_earlier_type_is_replicated(
+        pair: Pair, monkeypatch: pytest.MonkeyPatch, kind: str, directory: str) -> None:
+    commands: list[str] = []
+    monkeypatch.setattr(Hooks, "_command", lambda _, *argv: commands.append(" ".join(argv)))
+    selection = Selection(["/etc/postfix"], exclude=[f"*.{kind}"])
+    pair.alice.write("/etc/postfix/main.cf", f"virtual_alias_maps = {kind}:{directory}/virtual\n")
+    pair.alice.write("/etc/postfix/virtual", "info@example.com anna\n")
+    pair.alice.write("/etc/postfix/virtual.db", "left from hash:")
+    assert pair.send(selection=selection) == {}
+    assert run_pending(pair.bob.machine, RESOURCE, selection, [], sysctl=False) == {}
+    assert commands == [f"postmap {kind}:/etc/postfix/virtual"]
+
+
 @pytest.mark.parametrize("generation, reason", [
     (5, "both alice and carol use generation 5"), (4, "4 of carol is older than generation 5")])
 def test_second_sender_needs_a_newer_generation(pair: Pair, tmp_path: Path, generation: int,

@@ -215,6 +215,19 @@ class TestProfiles:
         for path in ("live/mail/fullchain.pem", "renewal/mail.conf", "accounts/acme/regr.json"):
             assert self.selection(name).why_not(f"/etc/letsencrypt/{path}") == "", path
 
+    @pytest.mark.parametrize("name", PROFILES)
+    @pytest.mark.parametrize("kind, suffix", [("hash", "db"), ("btree", "db"), ("lmdb", "lmdb"),
+                                              ("cdb", "cdb"), ("dbm", "pag"), ("sdbm", "dir")])
+    def test_table_of_any_type_does_not_stay_stale(self, tmp_path: Path, name: str, kind: str,
+                                                   suffix: str) -> None:
+        # main.cf need not name /etc/aliases, because that is Postfix's default.
+        tables = [f"/etc/mail/virtual.{suffix}", f"/etc/aliases.{suffix}"]
+        for path in ("/etc/postfix/main.cf", "/etc/mail/virtual", *tables):
+            (tmp_path / path[1:]).parent.mkdir(parents=True, exist_ok=True)
+            (tmp_path / path[1:]).write_text(f"virtual_alias_maps = {kind}:/etc/mail/virtual\n")
+        selection = selection_of(tmp_path, profile=name)
+        assert [selection.why_not(table) for table in tables] == ["", ""]
+
     def test_services_are_known(self) -> None:
         for profile in PROFILES.values():
             assert set(profile.services) <= SERVICES.keys()

@@ -202,7 +202,7 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
     never = [*(NeverRule(*pair) for pair in (product.never if product else ())),
              *_aliases(machine, NEVER)]
     base = Selection(directories, files, settings.exclude, never)
-    references = find_references(machine, product.referrers) if product else {}
+    references = find_references(machine, product) if product else {}
     # Pass the referenced files as `directories`: those in `files` are exempt from the built-in
     # list, which must still apply here.
     referenced = [path for path in references
@@ -326,16 +326,16 @@ def _is_directory(machine: Machine, path: str) -> bool:
         return False
 
 
-def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
+def find_references(machine: Machine, product: ConfigurationProfile) -> dict[str, str]:
     """Map each referenced file or /etc directory to the file that refers to it.
 
     A reference to a link includes its target, and a reference to a lookup table (a map) includes
-    its .db file. Never raises an error.
+    the files that are built from it. Never raises an error.
 
-    patterns: glob(7) patterns for the configuration files to start from. These files are returned
-        with "" as the referring file.
+    The search starts from the product's referrers, which have "" as the referring file.
     """
-    root = machine.root
+    root, patterns = machine.root, product.referrers
+    suffixes = [suffix for builder in product.tables for suffix in builder.suffixes]
     initial = [path[len(root):] for pattern in patterns for path in glob.glob(root + pattern)]
     queue = sorted({candidate for path in initial for candidate in (path, _target(root, path))
                     if os.path.exists(root + candidate)})
@@ -348,8 +348,8 @@ def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]
         except (OSError, errors.MailhaError):
             continue
         for path in [os.path.normpath(os.fsdecode(name)) for name in _PATH_IN_TEXT.findall(text)]:
-            table = f"{path}.db" if path.startswith(ETC_PREFIX) else path
-            for candidate in (path, _target(root, path), table):
+            tables = [path + suffix for suffix in suffixes if path.startswith(ETC_PREFIX)]
+            for candidate in (path, _target(root, path), *tables):
                 if candidate not in references and _is_needed_on_every_node(root, candidate, disks):
                     references[candidate] = file
                     if follows_reference(machine, candidate):

@@ -11,7 +11,7 @@ PROFILE = ConfigurationProfile(
             "certificates, keys and password files in /etc that Dovecot's configuration refers to",
     directories=("/etc/dovecot", "/etc/postfix", "/etc/rspamd", "/etc/opendkim", "/etc/dkimkeys",
                  CERTBOT),
-    files=("/etc/opendkim.conf", "/etc/aliases", "/etc/aliases.db", "/etc/default/dovecot"),
+    files=("/etc/opendkim.conf", *postfix.ALIAS_FILES, "/etc/default/dovecot"),
     packages=("dovecot-*", "postfix*", "rspamd", "opendkim"),
     tables=(postfix.TABLES,),
     referrers=("/etc/dovecot/*.conf", "/etc/dovecot/*.ext", "/etc/dovecot/conf.d/*",

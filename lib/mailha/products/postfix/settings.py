@@ -9,6 +9,7 @@ from typing import Callable
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.products.postfix.sync_hooks import SUFFIXES
 
 MAIN_CF, MASTER_CF = "/etc/postfix/main.cf", "/etc/postfix/master.cf"
 
@@ -41,7 +42,7 @@ def virtual_mailboxes(machine: Machine) -> list[str]:
         return re.split(r"[\s,]+", os.fsdecode(output))
 
     return [word for table in words("postconf", "-xh", "virtual_mailbox_maps")
-            if re.match(r"(hash|btree|lmdb|texthash):", table)
+            if table.partition(":")[0] in (*SUFFIXES, "texthash")
             for word in words("postmap", "-s", table) if re.fullmatch(r"[^@/]+@[^@/]+", word)]
 
 

@@ -25,6 +25,13 @@ SERVICE = ReloadedService(("postfix.service",), (DIRECTORY,))
 NEWALIASES, POSTMAP = "newaliases", "postmap "
 """The names of the hooks. POSTMAP is a prefix, to which the path of the map is appended."""
 
+SUFFIXES = {"hash": (".db",), "btree": (".db",), "lmdb": (".lmdb",), "cdb": (".cdb",),
+            "dbm": (".dir", ".pag"), "sdbm": (".dir", ".pag")}
+"""Each type of table that postmap builds, with the suffixes of its files."""
+
+_USUAL_SUFFIXES = (".db", ".lmdb", ".cdb")
+"""Those of the types that distributions have as default_database_type."""
+
 _ALIASES = ("/etc/aliases", "/etc/mail/aliases", "/etc/postfix/aliases")
 _NOT_MAPS = ("main.cf", "master.cf", "dynamicmaps.cf", "makedefs.out", "postfix-files")
 
@@ -32,7 +39,7 @@ _NOT_MAPS = ("main.cf", "master.cf", "dynamicmaps.cf", "makedefs.out", "postfix-
 class PostfixTables(TableBuilder):
     """Runs postmap or newaliases for a changed file whose table is not replicated."""
 
-    suffixes = (".db", ".lmdb", ".cdb", ".dbm")
+    suffixes = tuple(sorted(set().union(*SUFFIXES.values())))
 
     def hook_for(self, path: str) -> str:
         """Return the name of the hook for a changed file, or ""."""
@@ -68,17 +75,21 @@ class PostfixTables(TableBuilder):
                           why_not_replicated: Callable[[str], str],
                           replicated: Container[str]) -> bool:
         """Return True if this node must build the table of a map, because it is not replicated."""
-        tables = [path + suffix for suffix in self.suffixes]
+        table_type = _table_type(machine, path)
+        tables = [path + suffix for suffix in SUFFIXES.get(table_type or "", _USUAL_SUFFIXES)]
         unreplicated = [table for table in tables if why_not_replicated(table)]
         if any(table in replicated for table in tables):
             return False
         return any(os.path.exists(machine.root + table) for table in unreplicated) or (
             unreplicated == tables and os.path.exists(machine.root + path)
             # A README or a key needs no table.
-            and (path in _ALIASES or _table_type(machine, path) is not None))
+            and (path in _ALIASES or table_type is not None))
 
 
 TABLES = PostfixTables()
+
+ALIAS_FILES = ("/etc/aliases", *(f"/etc/aliases{suffix}" for suffix in TABLES.suffixes))
+"""Postfix uses these even if main.cf does not name them."""
 
 
 def _table_type(machine: Machine, path: str) -> str | None:
@@ -86,13 +97,14 @@ def _table_type(machine: Machine, path: str) -> str | None:
 
     Return None if Postfix's configuration does not use the path as a map.
     """
-    expression = re.compile(r"(?:\b(hash|btree|lmdb|cdb|dbm|sdbm)|default_database_type\}?):"
+    expression = re.compile(rf"(?:\b({'|'.join(SUFFIXES)})|default_database_type\}}?):"
                             + re.escape(path) + r"(?=[\s,}]|$)")
     for file in MAIN_FILES:
         try:
             text = os.fsdecode(machine.files.read(file))
         except (OSError, errors.Failed):
             continue
+        text = re.sub(r"\$[{(]?config_directory[})]?/", DIRECTORY, text)
         for line in text.splitlines():
             if not line.lstrip().startswith("#"):
                 match = expression.search(line)

@@ -19,6 +19,7 @@ from mailha.pair.software import install_hint
 from mailha.products import programs
 from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
+from mailha.products.postfix.sync_hooks import ALIAS_FILES
 from mailha.products.product import Volume
 from mailha.site import render, settings
 from mailha.site.model import Pair
@@ -27,7 +28,7 @@ from mailha.steps import cluster, local_mail, queue_mounts, transitions, units
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import program_settings, rehearsal
 
-FILES_TO_COPY = ("/etc/postfix", "/etc/aliases", "/etc/aliases.db")
+FILES_TO_COPY = ("/etc/postfix", *ALIAS_FILES)
 """The files that Postfix needs on the standby of a cluster without config-sync."""
 
 MOVED = "moved"
