@@ -9,7 +9,7 @@ from mailha.services.contents import Contents
 from mailha.steps import sudo_rules
 from twonode import image, layer
 
-pytestmark = pytest.mark.weekly
+pytestmark = pytest.mark.testing
 
 BOTH = layer.Recipe("two-sudos", ("sudo", "sudo-rs"))
 

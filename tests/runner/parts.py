@@ -103,6 +103,7 @@ ON_TESTING = (
     "tests/contract/test_examples.py",
     "tests/contract/test_example_files.py",
     "tests/contract/test_man_pages.py",
+    "tests/contract/test_sudo_rs.py",
 )
 """The files of `testing`. They run whole, on Debian testing."""
 

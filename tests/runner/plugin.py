@@ -18,7 +18,7 @@ STEPS = "steps"
 QUICK = "quick"
 """The size of a test without a marker."""
 
-SIZES = ("all", "release", "weekly", "tools")
+SIZES = ("all", "release", "weekly", "tools", "testing")
 """The markers that say where a test runs. That of the test overrides that of its file."""
 
 
