@@ -131,6 +131,14 @@ def test_only_a_known_answer_about_the_mail_disk_counts(in_state, output, limit,
     assert (seen.queue_limit, bool(unknown), seen.problem) == (limit, is_unknown, "")
 
 
+@pytest.mark.parametrize("output", [b"", b"timeout\n", b"sda up ok\nsdb down bad\n"])
+def test_unrecognised_state_of_the_paths_is_unknown(in_state, output):
+    machine, unknown = in_state("healthy"), []
+    machine.children.answer(disk_access.SHOW_PATHS, stdout=output)
+    disk_access.collect(machine, device_number(machine, VOLUME), VOLUME, unknown)
+    assert "does not show the state of sd" in unknown[0]
+
+
 def test_standby_with_the_old_size_of_a_volume_refuses_a_switchover(in_state):
     old, new = access(in_state("extended on the other node")), access(in_state("refreshed"))
     [finding] = readiness(findings(alice=old, bob=new), "alice").switchover

@@ -93,12 +93,13 @@ def _add_lost_paths(machine: Machine, maps: list[str], access: DiskAccess) -> No
     paths = []
     for name in maps:
         paths += machine.files.names(f"{disks.NAMES}/{name}/slaves")
-    output = machine.children.run(SHOW_PATHS, timeout=TIMEOUT).stdout
-    for line in os.fsdecode(output).splitlines():
-        name, _, states = line.partition(" ")
+    output = os.fsdecode(machine.children.run(SHOW_PATHS, timeout=TIMEOUT).stdout)
+    answers = dict(re.findall(r"(?m)^(\S+) ((?:active|failed|undef) .*)", output))
+    if paths and answers.keys().isdisjoint(paths):
+        raise errors.Failed(f"'multipathd show paths' does not show the state of {paths[0]}")
+    for name, states in sorted(answers.items()):
         if name in paths and ("failed" in states or "faulty" in states):
             access.lost_paths.append(name)
-    access.lost_paths.sort()
 
 
 def _add_queue_limit(machine: Machine, maps: list[str], access: DiskAccess) -> None:
