@@ -2,20 +2,21 @@
 # BlueMind on two nodes with shared storage, for pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-# Write to a file first, so that nothing starts before its constraints exist:
-#     pcs cluster cib new.xml
-#     sh cluster.pcs.sh -f new.xml
-#     pcs cluster cib-push new.xml
-# Without -f every command changes the running cluster directly. The same configuration for crmsh is
-# cluster.crm, which explains the values.
+# Run it on one node:
+#     sh cluster.pcs.sh
+# The same configuration for crmsh is cluster.crm, which explains the values.
 set -eu
 
-# Run pcs on the file of -f, or on the running cluster.
+# pcs changes only a file. Without -f, the running cluster then gets all changes at once, or none.
 case $#:${1-} in
-    0:) cluster() { pcs "$@"; } ;;
-    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    0:) work=$(mktemp -d); trap 'rm -r "$work"' EXIT
+        pcs cluster cib "$work/old"; cp "$work/old" "$work/new"
+        sh "$0" -f "$work/new"
+        pcs cluster cib-push "$work/new" diff-against="$work/old"; exit ;;
+    2:-f) file=$2 ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
+cluster() { pcs -f "$file" "$@"; }
 
 # Cluster-wide settings. No no-quorum-policy=ignore: corosync.conf sets two_node.
 cluster property set stonith-enabled=true stonith-timeout=120s
@@ -39,19 +40,18 @@ cluster constraint location fence_alice avoids alice
 # BlueMind
 cluster resource create --no-default-ops bluemind_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
-       monitor interval=30s timeout=20s \
-    --group bluemind
+       monitor interval=30s timeout=20s
 cluster resource create --no-default-ops bluemind_disk ocf:heartbeat:Filesystem \
     device=/dev/mapper/bluemind directory=/srv/bluemind fstype=ext4 options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
-       monitor interval=30s timeout=40s \
-    --group bluemind
+       monitor interval=30s timeout=40s
+cluster resource group add bluemind bluemind_guard bluemind_disk
 bind() {
     cluster resource create --no-default-ops "bluemind_fs_$1" ocf:heartbeat:Filesystem \
         device="/srv/bluemind/$2" directory="/var/$2" fstype=none options=bind \
         op start interval=0s timeout=60s stop interval=0s timeout=60s \
-           monitor interval=300s timeout=40s \
-        --group bluemind
+           monitor interval=300s timeout=40s
+    cluster resource group add bluemind "bluemind_fs_$1"
 }
 bind docs spool/bm-docs
 bind elasticsearch spool/bm-elasticsearch
@@ -70,20 +70,18 @@ bind queues cache/bm-core
 cluster resource create --no-default-ops bluemind_ip ocf:heartbeat:IPaddr2 \
     ip=203.0.113.100 cidr_netmask=24 nic=eth0 \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
-       monitor interval=10s timeout=20s \
-    --group bluemind
+       monitor interval=10s timeout=20s
 cluster resource create --no-default-ops cyrus_storage ocf:mailha:cyrus-storage \
     policy=strict profile=bluemind4 device=/dev/mapper/bluemind \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group bluemind
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
 cluster resource create --no-default-ops bluemind_services ocf:mailha:bluemind \
     op start interval=0s timeout=900s stop interval=0s timeout=600s \
        monitor interval=30s timeout=60s \
        monitor interval=120s timeout=90s OCF_CHECK_LEVEL=10 \
-    meta priority=1 \
-    --group bluemind
+    meta priority=1
+cluster resource group add bluemind bluemind_ip cyrus_storage bluemind_services
 cluster constraint location bluemind prefers bob=50
 
 # Client network: the mail fails over if a node loses it
@@ -92,5 +90,7 @@ cluster resource create --no-default-ops network ocf:pacemaker:ping \
     op start interval=0s timeout=60s stop interval=0s timeout=20s on-fail=ignore \
        monitor interval=10s timeout=60s
 cluster resource clone network network_clone meta interleave=true
-cluster constraint location bluemind rule constraint-id=bluemind_reachable score=10000 \
-    not_defined pingd or pingd gt 0
+# Since 0.12, pcs wants a rule as one word. Older versions need it split.
+rule="not_defined pingd or pingd gt 0"
+case $(pcs --version) in 0.1[01].*) ;; *) IFS= ;; esac
+cluster constraint location bluemind rule constraint-id=bluemind_reachable score=10000 $rule

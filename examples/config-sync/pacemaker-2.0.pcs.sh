@@ -6,18 +6,22 @@
 # configuration for crmsh is pacemaker-2.0.crm, which explains the values.
 set -eu
 
-# Run pcs on the file of -f, or on the running cluster.
+# pcs changes only a file. Without -f, the running cluster then gets all changes at once, or none.
 case $#:${1-} in
-    0:) cluster() { pcs "$@"; } ;;
-    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    0:) work=$(mktemp -d); trap 'rm -r "$work"' EXIT
+        pcs cluster cib "$work/old"; cp "$work/old" "$work/new"
+        sh "$0" -f "$work/new"
+        pcs cluster cib-push "$work/new" diff-against="$work/old"; exit ;;
+    2:-f) file=$2 ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
+cluster() { pcs -f "$file" "$@"; }
 
 cluster resource create --no-default-ops kopano_config ocf:mailha:config-sync \
     profile=kopano generation_dir=/var/lib/kopano \
     op start interval=0s timeout=60s stop interval=0s timeout=40s on-fail=ignore \
        monitor interval=30s timeout=60s \
     meta resource-stickiness=0 migration-threshold=INFINITY failure-timeout=2min
-cluster constraint colocation add kopano_config with kopano 100 id=kopano_config_with_kopano
+cluster constraint colocation add kopano_config with kopano score=100 id=kopano_config_with_kopano
 cluster constraint order start kopano_services then start kopano_config kind=Mandatory \
     id=kopano_config_after_kopano

@@ -2,20 +2,21 @@
 # Cyrus on four nodes in a ring: instance n has the home node n and the buddy n+1. For pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-# Write to a file first, so that nothing starts before its constraints exist:
-#     pcs cluster cib new.xml
-#     sh ring.pcs.sh -f new.xml
-#     pcs cluster cib-push new.xml
-# Without -f every command changes the running cluster directly. The same configuration for crmsh is
-# ring.crm, which explains the values.
+# Run it on one node:
+#     sh ring.pcs.sh
+# The same configuration for crmsh is ring.crm, which explains the values.
 set -eu
 
-# Run pcs on the file of -f, or on the running cluster.
+# pcs changes only a file. Without -f, the running cluster then gets all changes at once, or none.
 case $#:${1-} in
-    0:) cluster() { pcs "$@"; } ;;
-    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    0:) work=$(mktemp -d); trap 'rm -r "$work"' EXIT
+        pcs cluster cib "$work/old"; cp "$work/old" "$work/new"
+        sh "$0" -f "$work/new"
+        pcs cluster cib-push "$work/new" diff-against="$work/old"; exit ;;
+    2:-f) file=$2 ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
+cluster() { pcs -f "$file" "$@"; }
 
 # Cluster-wide settings. Two nodes lost at once need a qdevice: docs/cyrus-buddies.md.
 cluster property set stonith-enabled=true stonith-timeout=120s
@@ -51,125 +52,113 @@ cluster constraint location fence_dave avoids dave
 # server1: home node alice, buddy bob
 cluster resource create --no-default-ops server1_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
-       monitor interval=30s timeout=20s \
-    --group server1
+       monitor interval=30s timeout=20s
 cluster resource create --no-default-ops server1_disk ocf:heartbeat:Filesystem \
     device=/dev/mapper/cyrus-server1 directory=/usr/local/cyrus-server1 fstype=ext4 \
     options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
-       monitor interval=20s timeout=40s \
-    --group server1
+       monitor interval=20s timeout=40s
 cluster resource create --no-default-ops server1_storage ocf:mailha:cyrus-storage \
     imapd_conf=/usr/local/cyrus-server1/etc/imapd.conf \
     device=/dev/mapper/cyrus-server1 \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group server1
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
 cluster resource create --no-default-ops server1_ip ocf:heartbeat:IPaddr2 \
     ip=203.0.113.111 cidr_netmask=24 nic=eth0 \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
-       monitor interval=10s timeout=20s \
-    --group server1
+       monitor interval=10s timeout=20s
 cluster resource create --no-default-ops server1_cyrus ocf:mailha:cyrus \
     instance_root=/usr/local/cyrus-server1 ip=203.0.113.111 \
     op start interval=0s timeout=600s stop interval=0s timeout=300s \
        monitor interval=30s timeout=60s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group server1
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
+cluster resource group add server1 \
+    server1_guard server1_disk server1_storage server1_ip server1_cyrus
 cluster constraint location server1 prefers alice=100 bob=50
 
 # server2: home node bob, buddy carol
 cluster resource create --no-default-ops server2_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
-       monitor interval=30s timeout=20s \
-    --group server2
+       monitor interval=30s timeout=20s
 cluster resource create --no-default-ops server2_disk ocf:heartbeat:Filesystem \
     device=/dev/mapper/cyrus-server2 directory=/usr/local/cyrus-server2 fstype=ext4 \
     options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
-       monitor interval=20s timeout=40s \
-    --group server2
+       monitor interval=20s timeout=40s
 cluster resource create --no-default-ops server2_storage ocf:mailha:cyrus-storage \
     imapd_conf=/usr/local/cyrus-server2/etc/imapd.conf \
     device=/dev/mapper/cyrus-server2 \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group server2
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
 cluster resource create --no-default-ops server2_ip ocf:heartbeat:IPaddr2 \
     ip=203.0.113.112 cidr_netmask=24 nic=eth0 \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
-       monitor interval=10s timeout=20s \
-    --group server2
+       monitor interval=10s timeout=20s
 cluster resource create --no-default-ops server2_cyrus ocf:mailha:cyrus \
     instance_root=/usr/local/cyrus-server2 ip=203.0.113.112 \
     op start interval=0s timeout=600s stop interval=0s timeout=300s \
        monitor interval=30s timeout=60s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group server2
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
+cluster resource group add server2 \
+    server2_guard server2_disk server2_storage server2_ip server2_cyrus
 cluster constraint location server2 prefers bob=100 carol=50
 
 # server3: home node carol, buddy dave
 cluster resource create --no-default-ops server3_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
-       monitor interval=30s timeout=20s \
-    --group server3
+       monitor interval=30s timeout=20s
 cluster resource create --no-default-ops server3_disk ocf:heartbeat:Filesystem \
     device=/dev/mapper/cyrus-server3 directory=/usr/local/cyrus-server3 fstype=ext4 \
     options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
-       monitor interval=20s timeout=40s \
-    --group server3
+       monitor interval=20s timeout=40s
 cluster resource create --no-default-ops server3_storage ocf:mailha:cyrus-storage \
     imapd_conf=/usr/local/cyrus-server3/etc/imapd.conf \
     device=/dev/mapper/cyrus-server3 \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group server3
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
 cluster resource create --no-default-ops server3_ip ocf:heartbeat:IPaddr2 \
     ip=203.0.113.113 cidr_netmask=24 nic=eth0 \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
-       monitor interval=10s timeout=20s \
-    --group server3
+       monitor interval=10s timeout=20s
 cluster resource create --no-default-ops server3_cyrus ocf:mailha:cyrus \
     instance_root=/usr/local/cyrus-server3 ip=203.0.113.113 \
     op start interval=0s timeout=600s stop interval=0s timeout=300s \
        monitor interval=30s timeout=60s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group server3
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
+cluster resource group add server3 \
+    server3_guard server3_disk server3_storage server3_ip server3_cyrus
 cluster constraint location server3 prefers carol=100 dave=50
 
 # server4: home node dave, buddy alice
 cluster resource create --no-default-ops server4_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
-       monitor interval=30s timeout=20s \
-    --group server4
+       monitor interval=30s timeout=20s
 cluster resource create --no-default-ops server4_disk ocf:heartbeat:Filesystem \
     device=/dev/mapper/cyrus-server4 directory=/usr/local/cyrus-server4 fstype=ext4 \
     options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
-       monitor interval=20s timeout=40s \
-    --group server4
+       monitor interval=20s timeout=40s
 cluster resource create --no-default-ops server4_storage ocf:mailha:cyrus-storage \
     imapd_conf=/usr/local/cyrus-server4/etc/imapd.conf \
     device=/dev/mapper/cyrus-server4 \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group server4
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
 cluster resource create --no-default-ops server4_ip ocf:heartbeat:IPaddr2 \
     ip=203.0.113.114 cidr_netmask=24 nic=eth0 \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
-       monitor interval=10s timeout=20s \
-    --group server4
+       monitor interval=10s timeout=20s
 cluster resource create --no-default-ops server4_cyrus ocf:mailha:cyrus \
     instance_root=/usr/local/cyrus-server4 ip=203.0.113.114 \
     op start interval=0s timeout=600s stop interval=0s timeout=300s \
        monitor interval=30s timeout=60s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group server4
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
+cluster resource group add server4 \
+    server4_guard server4_disk server4_storage server4_ip server4_cyrus
 cluster constraint location server4 prefers dave=100 alice=50
 
 # Client network: the mail fails over if a node loses it
@@ -178,7 +167,9 @@ cluster resource create --no-default-ops network ocf:pacemaker:ping \
     op start interval=0s timeout=60s stop interval=0s timeout=20s on-fail=ignore \
        monitor interval=10s timeout=60s
 cluster resource clone network network_clone meta interleave=true
+# Since 0.12, pcs wants a rule as one word. Older versions need it split.
+rule="not_defined pingd or pingd gt 0"
+case $(pcs --version) in 0.1[01].*) ;; *) IFS= ;; esac
 for group in server1 server2 server3 server4; do
-    cluster constraint location $group rule constraint-id=${group}_reachable score=10000 \
-        not_defined pingd or pingd gt 0
+    cluster constraint location $group rule constraint-id=${group}_reachable score=10000 $rule
 done

@@ -2,20 +2,21 @@
 # Cyrus IMAP on two nodes with shared storage, for pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-# Write to a file first, so that nothing starts before its constraints exist:
-#     pcs cluster cib new.xml
-#     sh cluster.pcs.sh -f new.xml
-#     pcs cluster cib-push new.xml
-# Without -f every command changes the running cluster directly. The same configuration for crmsh is
-# cluster.crm, which explains the values.
+# Run it on one node:
+#     sh cluster.pcs.sh
+# The same configuration for crmsh is cluster.crm, which explains the values.
 set -eu
 
-# Run pcs on the file of -f, or on the running cluster.
+# pcs changes only a file. Without -f, the running cluster then gets all changes at once, or none.
 case $#:${1-} in
-    0:) cluster() { pcs "$@"; } ;;
-    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    0:) work=$(mktemp -d); trap 'rm -r "$work"' EXIT
+        pcs cluster cib "$work/old"; cp "$work/old" "$work/new"
+        sh "$0" -f "$work/new"
+        pcs cluster cib-push "$work/new" diff-against="$work/old"; exit ;;
+    2:-f) file=$2 ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
+cluster() { pcs -f "$file" "$@"; }
 
 # Cluster-wide settings. No no-quorum-policy=ignore: corosync.conf sets two_node.
 cluster property set stonith-enabled=true stonith-timeout=120s
@@ -39,37 +40,33 @@ cluster constraint location fence_alice avoids alice
 # Cyrus
 cluster resource create --no-default-ops cyrus_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
-       monitor interval=30s timeout=20s \
-    --group cyrus
+       monitor interval=30s timeout=20s
 cluster resource create --no-default-ops cyrus_lib ocf:heartbeat:Filesystem \
     device=/dev/mapper/cyrus-lib directory=/var/lib/cyrus fstype=ext4 options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
-       monitor interval=20s timeout=40s \
-    --group cyrus
+       monitor interval=20s timeout=40s
 cluster resource create --no-default-ops cyrus_spool ocf:heartbeat:Filesystem \
     device=/dev/mapper/cyrus-spool directory=/var/spool/cyrus fstype=ext4 options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
-       monitor interval=20s timeout=40s \
-    --group cyrus
+       monitor interval=20s timeout=40s
 disks="/var/lib/cyrus=/dev/mapper/cyrus-lib"
 disks="$disks /var/spool/cyrus=/dev/mapper/cyrus-spool"
 cluster resource create --no-default-ops cyrus_storage ocf:mailha:cyrus-storage \
     policy=strict device="$disks" \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
-       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    --group cyrus
+       monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
 cluster resource create --no-default-ops cyrus_ip ocf:heartbeat:IPaddr2 \
     ip=203.0.113.100 cidr_netmask=24 nic=eth0 \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
-       monitor interval=10s timeout=20s \
-    --group cyrus
+       monitor interval=10s timeout=20s
 cluster resource create --no-default-ops cyrus_imapd ocf:mailha:cyrus \
     op start interval=0s timeout=600s stop interval=0s timeout=300s \
        monitor interval=30s timeout=60s \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \
-    meta priority=1 \
-    --group cyrus
+    meta priority=1
+cluster resource group add cyrus \
+    cyrus_guard cyrus_lib cyrus_spool cyrus_storage cyrus_ip cyrus_imapd
 cluster constraint location cyrus prefers bob=50
 
 # Postfix, which accepts mail for Cyrus
@@ -78,7 +75,7 @@ cluster resource create --no-default-ops postfix ocf:mailha:postfix \
     op start interval=0s timeout=180s stop interval=0s timeout=120s \
        monitor interval=30s timeout=60s \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
-cluster constraint colocation add postfix with cyrus_ip INFINITY id=postfix_with_address
+cluster constraint colocation add postfix with cyrus_ip score=INFINITY id=postfix_with_address
 cluster constraint order cyrus_ip then postfix id=postfix_after_address
 cluster constraint order cyrus_imapd then postfix kind=Optional symmetrical=false \
     id=postfix_after_cyrus
@@ -89,5 +86,7 @@ cluster resource create --no-default-ops network ocf:pacemaker:ping \
     op start interval=0s timeout=60s stop interval=0s timeout=20s on-fail=ignore \
        monitor interval=10s timeout=60s
 cluster resource clone network network_clone meta interleave=true
-cluster constraint location cyrus rule constraint-id=cyrus_reachable score=10000 \
-    not_defined pingd or pingd gt 0
+# Since 0.12, pcs wants a rule as one word. Older versions need it split.
+rule="not_defined pingd or pingd gt 0"
+case $(pcs --version) in 0.1[01].*) ;; *) IFS= ;; esac
+cluster constraint location cyrus rule constraint-id=cyrus_reachable score=10000 $rule

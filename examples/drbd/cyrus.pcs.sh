@@ -2,19 +2,24 @@
 # Cyrus on DRBD, for pcs: run after ../cyrus-shared-storage/cluster.pcs.sh.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-#     pcs cluster cib new.xml
-#     sh ../cyrus-shared-storage/cluster.pcs.sh -f new.xml
-#     sh cyrus.pcs.sh -f new.xml
+# Load both files in one piece, so that no disk is mounted before DRBD's constraints exist:
+#     pcs cluster cib new.xml &&
+#     sh ../cyrus-shared-storage/cluster.pcs.sh -f new.xml &&
+#     sh cyrus.pcs.sh -f new.xml &&
 #     pcs cluster cib-push new.xml
 # The same configuration for crmsh is cyrus.crm, which explains the values.
 set -eu
 
-# Run pcs on the file of -f, or on the running cluster.
+# pcs changes only a file. Without -f, the running cluster then gets all changes at once, or none.
 case $#:${1-} in
-    0:) cluster() { pcs "$@"; } ;;
-    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    0:) work=$(mktemp -d); trap 'rm -r "$work"' EXIT
+        pcs cluster cib "$work/old"; cp "$work/old" "$work/new"
+        sh "$0" -f "$work/new"
+        pcs cluster cib-push "$work/new" diff-against="$work/old"; exit ;;
+    2:-f) file=$2 ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
+cluster() { pcs -f "$file" "$@"; }
 
 cluster resource create --no-default-ops drbd_mail ocf:linbit:drbd drbd_resource=mail \
     op start interval=0s timeout=240s promote interval=0s timeout=90s \
@@ -27,8 +32,8 @@ cluster resource promotable drbd_mail drbd_mail_clone \
 cluster resource create --no-default-ops drbd_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=20s
-cluster constraint colocation add drbd_guard with Promoted drbd_mail_clone INFINITY \
+cluster constraint colocation add drbd_guard with Promoted drbd_mail_clone score=INFINITY \
     id=drbd_guard_on_drbd
-cluster constraint colocation add cyrus with Promoted drbd_mail_clone INFINITY id=cyrus_on_drbd
+cluster constraint colocation add cyrus with Promoted drbd_mail_clone score=INFINITY id=cyrus_on_drbd
 cluster constraint order start drbd_guard then promote drbd_mail_clone id=drbd_after_guard
 cluster constraint order promote drbd_mail_clone then start cyrus id=cyrus_after_drbd

@@ -3,19 +3,20 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
 # Run it after cluster.pcs.sh of any example with a pair of nodes, whose two devices it keeps:
-#     pcs cluster cib new.xml
-#     sh power-feeds.pcs.sh -f new.xml
-#     pcs cluster cib-push new.xml
-# Without -f every command changes the running cluster directly. The same configuration for crmsh is
-# power-feeds.crm, which explains the values.
+#     sh power-feeds.pcs.sh
+# The same configuration for crmsh is power-feeds.crm, which explains the values.
 set -eu
 
-# Run pcs on the file of -f, or on the running cluster.
+# pcs changes only a file. Without -f, the running cluster then gets all changes at once, or none.
 case $#:${1-} in
-    0:) cluster() { pcs "$@"; } ;;
-    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    0:) work=$(mktemp -d); trap 'rm -r "$work"' EXIT
+        pcs cluster cib "$work/old"; cp "$work/old" "$work/new"
+        sh "$0" -f "$work/new"
+        pcs cluster cib-push "$work/new" diff-against="$work/old"; exit ;;
+    2:-f) file=$2 ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
+cluster() { pcs -f "$file" "$@"; }
 
 # Level 1
 cluster stonith update fence_bob race_delay=8s pcmk_reboot_retries=1 pcmk_off_retries=1

@@ -3,26 +3,29 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
 # Run it after cluster.pcs.sh of any example with a pair of nodes, whose two devices it replaces:
-#     pcs cluster cib new.xml
-#     sh sbd.pcs.sh -f new.xml
-#     pcs cluster cib-push new.xml
-# Without -f every command changes the running cluster directly. The same configuration for crmsh is
-# sbd.crm, which explains the values.
+#     sh sbd.pcs.sh
+# The same configuration for crmsh is sbd.crm, which explains the values.
 set -eu
 
-# Run pcs on the file of -f, or on the running cluster.
+# pcs changes only a file. Without -f, the running cluster then gets all changes at once, or none.
 case $#:${1-} in
-    0:) cluster() { pcs "$@"; } ;;
-    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    0:) work=$(mktemp -d); trap 'rm -r "$work"' EXIT
+        pcs cluster cib "$work/old"; cp "$work/old" "$work/new"
+        sh "$0" -f "$work/new"
+        pcs cluster cib-push "$work/new" diff-against="$work/old"; exit ;;
+    2:-f) file=$2 ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
+cluster() { pcs -f "$file" "$@"; }
 
+# One device after the other, because pcs refuses to delete the last one.
 cluster stonith delete fence_bob
-cluster stonith delete fence_alice
 cluster stonith create fence_bob fence_sbd \
     devices=/dev/mapper/sbd pcmk_host_list=bob \
     op start interval=0s timeout=60s monitor interval=120s timeout=60s \
     meta migration-threshold=INFINITY failure-timeout=2min
+# Forced, because pcs 0.12 does not count fence_sbd as a way to fence. Ignore its warning.
+cluster stonith delete fence_alice --force
 cluster stonith create fence_alice fence_sbd \
     devices=/dev/mapper/sbd pcmk_host_list=alice pcmk_delay_base=3s \
     op start interval=0s timeout=60s monitor interval=120s timeout=60s \

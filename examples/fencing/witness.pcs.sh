@@ -3,19 +3,20 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
 # Run it after dovecot-shared-storage/cluster.pcs.sh, when sbd runs on both nodes and the witness votes:
-#     pcs cluster cib new.xml
-#     sh witness.pcs.sh -f new.xml
-#     pcs cluster cib-push new.xml
-# Without -f every command changes the running cluster directly. The same configuration for crmsh is
-# witness.crm, which explains the values.
+#     sh witness.pcs.sh
+# The same configuration for crmsh is witness.crm, which explains the values.
 set -eu
 
-# Run pcs on the file of -f, or on the running cluster.
+# pcs changes only a file. Without -f, the running cluster then gets all changes at once, or none.
 case $#:${1-} in
-    0:) cluster() { pcs "$@"; } ;;
-    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    0:) work=$(mktemp -d); trap 'rm -r "$work"' EXIT
+        pcs cluster cib "$work/old"; cp "$work/old" "$work/new"
+        sh "$0" -f "$work/new"
+        pcs cluster cib-push "$work/new" diff-against="$work/old"; exit ;;
+    2:-f) file=$2 ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
+cluster() { pcs -f "$file" "$@"; }
 
 # Level 1
 cluster stonith update fence_bob race_delay= pcmk_reboot_retries=1 pcmk_off_retries=1
@@ -31,4 +32,4 @@ cluster resource update dovecot_guard op start interval=0s timeout=120s
 
 cluster property set no-quorum-policy=suicide fence-reaction=panic
 # pcs refuses this property on a machine where sbd is not enabled, even with --force.
-env ${file:+"CIB_file=$file"} crm_attribute --name stonith-watchdog-timeout --update 20s
+CIB_file=$file crm_attribute --name stonith-watchdog-timeout --update 20

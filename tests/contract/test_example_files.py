@@ -94,6 +94,16 @@ def test_no_configuration_ignores_the_loss_of_quorum(cluster: Path) -> None:
     assert set(re.findall(r"no-quorum-policy=(\w+)", code(cluster))) <= {"suicide"}
 
 
+def test_no_script_changes_a_running_cluster_command_by_command() -> None:
+    """All scripts have the beginning that test_printed_commands.py runs."""
+    beginnings = set()
+    for script in EXAMPLES.glob("*/*.pcs.sh"):
+        beginning, _, commands = code(script).partition('cluster() { pcs -f "$file" "$@"; }')
+        beginnings.add(beginning)
+        assert commands and not re.search(r"\bpcs (?!--version)", commands), script
+    assert len(beginnings) == 1
+
+
 DEVICES = re.compile(r"^(?:primitive \S+ stonith:|cluster stonith create \S+ )(\w+) .*(?:\n .*)*",
                      re.MULTILINE)
 """A fence device, for crmsh and for pcs."""

@@ -111,9 +111,11 @@ def fencing_variants(names):
 
 
 # Harmless output for a valid configuration: progress, and notes that no cluster is running.
+# A deprecation is not harmless: the next version may refuse the example.
 SMALL_TALK = re.compile(
     r"INFO: |Adding \S+ \S+ \(kind: |Defaults do not apply|node existence in the cluster"
-    r"|Deprecat|-INFINITY' without|unknown attribute 'critical'"     # crmsh before 4.5
+    r"|unknown attribute 'critical'"                                 # crmsh before 4.5
+    r"|Meta attributes of [a-z /]+ are not validated"                # pcs 0.12.3, for any of them
     r"|'(start|stop|monitor)' is not a valid operation name"         # for an unknown agent
     r"|Removing (Constraint - |references:|dependant elements?:)|Deleting Resource - ")
 
@@ -123,6 +125,11 @@ LOOKS_AROUND = re.compile(r"Validati(ng|on) |^  |Module drbd not found")
 PCS = """#!/bin/sh
 exec python3 -IS /shim/quick_pcs.py ask "$@"
 """
+
+SYSTEMCTL = """#!/bin/sh
+[ "$*" = "is-active sbd.service" ] && echo active
+"""
+"""crmsh 5.1 accepts a watchdog timeout only where sbd runs, and a sandbox must not run sbd."""
 
 SHARED_ORDER = ("{group}_guard_start_0", "{group}_fs_start_0", "{group}_ip_start_0",
                 "{service}_start_0")
@@ -147,16 +154,21 @@ def machine() -> Iterator[Sandbox]:
 
 @contextlib.contextmanager
 def machine_with_examples() -> Iterator[Sandbox]:
-    """Create a sandbox with the examples and the pcs shim."""
+    """Create a sandbox with the examples, the pcs shim, and what crmsh takes for sbd."""
     if os.geteuid():
         pytest.skip("the sandbox needs root")
     with Sandbox(image.ensure(SUITE)) as sandbox:
         shutil.copytree(EXAMPLES, sandbox.path("/examples"))
-        shim = sandbox.path("/shim/pcs")
-        shim.parent.mkdir()
-        shim.write_text(PCS)
-        shim.chmod(0o755)
-        shutil.copy(QUICK_PCS, shim.parent)
+        sandbox.path("/shim").mkdir()
+        for path, script in (("/shim/pcs", PCS), ("/usr/local/bin/systemctl", SYSTEMCTL)):
+            sandbox.path(path).write_text(script)
+            sandbox.path(path).chmod(0o755)
+        shutil.copy(QUICK_PCS, sandbox.path("/shim"))
+        shutil.copy(EXAMPLES / "fencing/nodes/sbd", sandbox.path("/etc/default"))
+        if SUITE == image.TESTING:
+            # crm_resource of Pacemaker 3.0.1 aborts without the system's D-Bus.
+            sandbox.run(["sh", "-ec", "mkdir -p /run/dbus; dbus-uuidgen --ensure; "
+                         "dbus-daemon --system --fork"], timeout=LIMIT, check=True)
         yield sandbox
 
 
@@ -285,6 +297,10 @@ def complaints(loaded: Loaded, example: str) -> List[str]:
         expected.append("Blind faith: not fencing unseen nodes")     # intended in this example
     if example == "witness":        # the watchdog level is not a resource
         expected += ["resource watchdog does not exist", "'watchdog' do not exist"]
+    if example in (*WITHOUT_BMC, "redfish"):        # pcs 0.12, for each deletion from a file
+        expected.append("Resources are not going to be stopped before deletion")
+    if example in ("manual-changeover", "sbd"):     # pcs 0.12 does not count fence_sbd
+        expected.append("leaves the cluster with no enabled means to fence nodes")
     if example in CLIENTS:
         expected.append(f"hold_with_address: resource {example.partition('-')[2]}_ip is grouped")
     # Colocated with the whole group, Postfix would accept no mail while the mail server is down.
