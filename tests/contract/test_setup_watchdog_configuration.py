@@ -42,5 +42,8 @@ def test_watchdog_is_added_to_and_removed_from_a_running_pair(machine, mirror, k
     guards = {name: {**element, "timeout": "120s"} for name, element in elements(before).items()
               if name.endswith("guard-start-0s")}
     assert guards and elements(switched) == {**elements(new), **guards}
+    # The administrator has added the names of Pacemaker 3.0.2.
+    on_file(machine, "crm_attribute --name fencing-watchdog-timeout --update 20; "
+            "crm_attribute --name fencing-reaction --update panic")
     on_file(machine, shlex.join(sbd.removal_command(configuration(switched))))
     assert elements(machine.path("/new.xml").read_text()) == {**elements(before), **guards}

@@ -139,14 +139,14 @@ def test_debug_start_shows_the_commands_and_starts_the_group(admin):
     """This follows "Debug a start" in docs/troubleshooting.md."""
     members = [f"cyrus_{name}" for name in ("guard", "lib", "spool", "storage", "ip", "imapd")]
     admin.change("pcs resource disable cyrus")
-    admin.change("pcs property set maintenance-mode=true")
+    admin.change("crm_attribute --name maintenance-mode --update true")
     for resource in members:
         result = admin.run(f"pcs resource debug-start {resource} --full")
     assert ": running systemctl " in result.stdout + result.stderr and admin.pids("cyrmaster")
     for resource in reversed(members):
         admin.run(f"pcs resource debug-stop {resource}")
     assert not admin.pids("cyrmaster") and copies_of_the_disks(admin) == []
-    admin.change("pcs property set maintenance-mode=false")
+    admin.change("crm_attribute --name maintenance-mode --delete")
     admin.change("pcs resource enable cyrus")
     assert admin.status().places["cyrus_imapd"] == {ACTIVE}
     admin.require_no_failure()

@@ -156,13 +156,13 @@ def install(site: Site, node: str, block: str, version: str) -> None:
     site.sh(node, f"dpkg -i /var/cache/bluemind/{version}/*.deb")
 
 
-def update(site: Site, shell: str, version: str, *, wizard: bool) -> None:
-    """Follow the update procedure with crm or with pcs."""
+def update(site: Site, version: str, *, wizard: bool) -> None:
+    """Follow the update procedure."""
     active, standby = site.active, site.standby
     assert "partition with quorum" in site.run_runbook("night.look", on=active)
     for node in site.cluster.nodes:
         site.run_runbook("update-bluemind.guards", on=node)
-    site.run_runbook(f"hands.off.{shell}", on=active)
+    site.run_runbook("hands.off", on=active)
     before = below_the_mount_points(site, standby)
     install(site, standby, "update-bluemind.packages", version)
     assert site.run_runbook("update-bluemind.audit", on=standby) + site.sh(standby, PROGRAMS) == ""
@@ -181,7 +181,7 @@ def update(site: Site, shell: str, version: str, *, wizard: bool) -> None:
     wait_for("BlueMind", lambda: "CORE_STATE_RUNNING" in site.sh(active, query_state, check=False))
     assert site.run_runbook("update-bluemind.versions", on=active) == site.run_runbook(
         "update-bluemind.versions", on=standby)
-    site.run_runbook(f"hands.on.{shell}", on=active)
+    site.run_runbook("hands.on", on=active)
     site.all_run(active)
     # Failures are tolerated here, because a BMC may respond too late on a busy machine.
     assert "bluemind_services" in site.run_runbook("night.look", on=active)
@@ -200,8 +200,8 @@ def newer(site: Site) -> List[str]:
 
 
 @pytest.mark.release
-def test_update_to_new_build_with_crm(site: Site) -> None:
-    update(site, "crm", newer(site)[0], wizard=False)
+def test_update_to_new_build(site: Site) -> None:
+    update(site, newer(site)[0], wizard=False)
 
 
 @pytest.mark.release
@@ -230,8 +230,8 @@ def _runs(site: Site, node: str) -> bool:
 
 
 @pytest.mark.release
-def test_update_to_new_release_with_pcs(site: Site) -> None:
-    update(site, "pcs", newer(site)[1], wizard=True)
+def test_update_to_new_release(site: Site) -> None:
+    update(site, newer(site)[1], wizard=True)
 
 
 # -- faults -------------------------------------------------------------------------------------

@@ -51,7 +51,8 @@ def test_broken_fencing_blocks_starts_but_stops_nothing(cluster: ServingCluster)
     for name in cluster.nodes:
         # The groups are ordered, so Pacemaker does not try to start Kopano's group.
         failure = cluster.await_failure("mysql_guard", "start", node=name, code=5)
-        assert "STONITH is off" in failure.reason and "stonith-enabled=true" in failure.reason
+        assert "STONITH is off" in failure.reason
+        assert "stonith-enabled --update true" in failure.reason
     nothing_is_touched_anywhere(cluster)
     assert "STONITH is off" in cluster.run("crm_mon", "-1")
 

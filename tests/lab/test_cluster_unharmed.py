@@ -20,8 +20,7 @@ def probes(cluster: ServingCluster, node: str) -> List[str]:
 def test_maintenance_mode_disturbs_no_service(cluster: ServingCluster) -> None:
     node = cluster.active
     before = cluster.processes(node)
-    for block in ("hands.off.crm", "hands.off.pcs"):
-        cluster.run_runbook(block, on=node)
+    cluster.run_runbook("hands.off", on=node)
     cluster.wait_until_idle()
     cluster.run("systemctl", "stop", "kopano-ical", "kopano-gateway", node=node)
     cluster.wait_until("they are dead", lambda: cluster.processes(node).keys().isdisjoint(
@@ -34,8 +33,7 @@ def test_maintenance_mode_disturbs_no_service(cluster: ServingCluster) -> None:
     assert cluster.processes(node).keys() == before.keys() - {"kopano-ical", "kopano-gateway"}
 
     cluster.run("systemctl", "start", "kopano-ical", "kopano-gateway", node=node)
-    for block in ("hands.on.crm", "hands.on.pcs"):
-        cluster.run_runbook(block, on=node)
+    cluster.run_runbook("hands.on", on=node)
     cluster.wait_until_idle()
     cluster.kopano_runs(on=node)
     after = cluster.processes(node)

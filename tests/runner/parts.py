@@ -102,6 +102,7 @@ ON_TESTING = (
     "tests/contract/test_fence_agents.py",
     "tests/contract/test_examples.py",
     "tests/contract/test_example_files.py",
+    "tests/contract/test_printed_commands.py",
     "tests/contract/test_man_pages.py",
     "tests/contract/test_sudo_rs.py",
 )

@@ -74,3 +74,12 @@ def test_check_warns_of_a_device_that_resumes_a_suspended_vm(agent, parameters, 
     assert [remedy in finding.remedy
             for finding in reboot.find_problems(situation(devices=device))] \
         == [True] * bool(remedy)
+
+
+@pytest.mark.parametrize("version, old, new, is_reported", [
+    ("3.0.3", "reboot", "off", False), ("3.0.3", "off", "reboot", True),
+    ("3.0.1", "reboot", "off", True), ("3.0.1", "off", "reboot", False)])
+def test_only_the_fencing_action_in_force_leaves_a_vm_off(version, old, new, is_reported):
+    state = situation(devices=primitive("fence_bob", "stonith:fence_virsh"), options=properties(
+        dc_version=version, stonith_action=old, fencing_action=new))
+    assert bool(list(reboot.find_problems(state))) is is_reported

@@ -121,6 +121,27 @@ def test_each_danger_causes_exactly_one_finding(name, level, words, case):
     assert (finding.check, finding.level) == (name, level) and words in finding.found
 
 
+@pytest.mark.parametrize("command, changed, case", [
+    ("fencing-reaction --update panic", {"fencing_reaction": "stop"}, {}),
+    ("fence-reaction --update panic", {"fence_reaction": "stop"}, {}),
+    ("fence-reaction --update panic",
+     {"fence_reaction": "stop", "fencing_reaction": "panic", "dc_version": "3.0.1"}, {}),
+    ("fencing-watchdog-timeout --update 20'", {"fencing_watchdog_timeout": "15s"}, {}),
+    # 25 would be safe, but crmsh 5.1 demands twice the timeout of sbd.
+    ("stonith-watchdog-timeout --update 30'", {}, {"on_alice": {"timeout": 15}}),
+    ("fencing-timeout --update 24s", {"fencing_timeout": "15s", "stonith_timeout": "120s"},
+     WITH_DISK)])
+def test_remedy_sets_the_name_that_is_in_force(command, changed, case):
+    [finding] = findings(**{**case, "options": options(**{"dc_version": "3.0.3", **changed})}
+                         ).values()
+    assert f"crm_attribute --name {command}" in finding.remedy
+
+
+@pytest.mark.parametrize("timeout", ["20", "20s"])
+def test_watchdog_timeout_of_each_release_is_accepted(timeout):
+    assert findings(options=options(stonith_watchdog_timeout=timeout)) == {}
+
+
 @pytest.mark.parametrize("case", [PLAIN, {**WITH_DISK, "ballot": "all"}])
 def test_stopped_pacemaker_is_not_critical_on_a_fenceable_node(case):
     assert findings(**case, seen=recorded("node-maintenance-away")) == {}

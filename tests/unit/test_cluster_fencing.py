@@ -56,8 +56,8 @@ def test_stonith_off_is_reported_and_refuses_a_start(guard: GuardNode) -> None:
     assert answer.reason.startswith("STONITH is off (cluster property stonith-enabled=false); ")
     guard.stop()
     answer = guard.start()
-    assert answer.code == 5 and "crm configure property" in answer.reason
-    assert "pcs property set" in answer.reason and "manual_node" in answer.reason
+    assert answer.code == 5 and "manual_node" in answer.reason
+    assert "'crm_attribute --name stonith-enabled --update true'" in answer.reason
 
 
 # Devices, as the fencer lists them
@@ -279,7 +279,7 @@ def test_the_remedy_names_the_property_that_decides(version: str, new: str, old:
                                                     ) -> None:
     reason, remedy = stonith.fencing_disabled(cib.parse(configuration(options=properties(
         fencing_enabled=new, stonith_enabled=old, dc_version=version))))
-    assert f"{name}-enabled=false" in reason and f"set {name}-enabled=true" in remedy
+    assert f"{name}-enabled=false" in reason and f"{name}-enabled --update true" in remedy
 
 
 def property_set(name: str, value: str, score: str = "", rule: str = "") -> str:

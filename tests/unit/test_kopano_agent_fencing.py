@@ -36,7 +36,7 @@ def test_start_by_hand_of_a_resource_that_the_cluster_lacks_needs_no_stonith(nod
 
 def test_without_stonith_nothing_starts(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
-    node.refuses(5, "STONITH is off", "stonith-enabled=true", "manual_node")
+    node.refuses(5, "STONITH is off", "stonith-enabled --update true", "manual_node")
     assert node.probe().code == 7 and node.stop().code == 0
 
 

@@ -8,13 +8,14 @@ import io
 import sys
 from dataclasses import replace
 
+import configurations
 import pytest
 from fake_machine import FakeMachine
 from scripted_node import ScriptedNode
 from test_setup_changes import configuration
 
 import sample_sites
-from mailha.cluster import devices, quorum
+from mailha.cluster import cib, devices, quorum
 from mailha.cluster.cib import property_values
 from mailha.cluster.watchdog import LINK, SbdSettings, quorum_section
 from mailha.common import errors
@@ -30,7 +31,7 @@ from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks import roles
 from mailha.tasks.setup import change, watchdog, watchdog_questions
 from mailha.tasks.setup.fencing_questions import FencingQuestions
-from mailha.tasks.setup.steps import vote
+from mailha.tasks.setup.steps import sbd, vote
 
 NO = errors.Failed("no")
 CONF = f"totem {{\n    cluster_name: mail\n}}\n{corosync.TWO_NODES}logging {{\n}}\n"
@@ -191,6 +192,19 @@ def test_watchdog_is_the_last_fencing_level(kind, disk, last):
                for element in patch.root.iter() if element.get("id"))
     assert {operation.get("timeout") for operation in patch.root.iter("op")
             if "guard" in operation.get("id")} == {"120s"}
+
+
+def test_new_property_names_do_not_survive_or_override_a_change_of_the_watchdog():
+    """Pacemaker shuts down if a watchdog timeout is set and sbd is not running."""
+    options = configurations.properties(dc_version="3.0.3", fencing_watchdog_timeout="0",
+                                        fencing_reaction="stop")
+    running = cib.parse(configurations.configuration(options=options))
+    patch = render_fencing.with_watchdog(sample_sites.site(watchdog="witness"), running, old=False)
+    assert {pair.get("name"): pair.get("value") for pair in patch.root.iter("nvpair")} == {
+        "fencing-watchdog-timeout": "20", "fencing-reaction": "panic",
+        "no-quorum-policy": "suicide"}
+    removed = patch.root.xpath(sbd.removal_command(running)[-1])
+    assert removed == list(patch.root.iter("nvpair"))
 
 
 def test_the_watchdog_alone_needs_no_level():

@@ -57,8 +57,7 @@ def _missing_boot_delay(situation: Situation) -> Iterator[Finding]:
 def _resuming_devices(situation: Situation) -> Iterator[Finding]:
     """Yield the devices whose reboot resumes a suspended VM, unless fenced nodes are left off."""
     configured = devices(situation.cib)
-    is_left_off = any(action in ("off", "poweroff") for name in ("stonith-action", "fencing-action")
-                      for action in property_values(situation.cib, name))
+    is_left_off = property_values(situation.cib, "stonith-action") <= {"off", "poweroff"}
     for resource in all_resources(situation.cib):
         device = configured.get(resource.identifier)
         if device is None or not device.method.resumes or device.is_stopped or is_left_off \

@@ -20,8 +20,8 @@ from mailha.check.sbd import SbdFacts
 from mailha.cluster import boot
 from mailha.cluster import cib as cibs
 from mailha.cluster import disks, mirrors, quorum, watchdog, witness
-from mailha.cluster.cib import (Cib, all_resources, only_value, property_values,
-                                renamed_property_values)
+from mailha.cluster.cib import (Cib, all_resources, name_in_force, only_value, property_command,
+                                property_values)
 from mailha.cluster.devices import devices, has_watchdog, uses_watchdog
 from mailha.cluster.fence_agents import WATCHDOG
 from mailha.cluster.pacemaker import Failure
@@ -145,7 +145,7 @@ def _wrong_properties(situation: Situation) -> Iterator[Finding]:
                       f"no-quorum-policy is {policy}",
                       "A node that regains the witness's vote keeps running, although the other "
                       "node treats it as fenced.",
-                      "crm_attribute --name no-quorum-policy --update suicide")
+                      property_command(situation.cib, "no-quorum-policy", "suicide"))
 
 
 def _two_node(situation: Situation) -> Iterator[Finding]:
@@ -177,27 +177,28 @@ def _wrong_timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
                       "A node may still be running when it is reported as fenced.",
                       f"with the cluster stopped on all nodes: sbd -d {facts.disks[0]} -1 "
                       f"{facts.timeout} -4 {2 * facts.timeout} create")
-    fencing_timeout = _seconds(only_value(renamed_property_values(cib, "fencing-timeout",
-                                                                  "stonith-timeout")),
-                               STONITH_TIMEOUT)
-    set_fencing_timeout = "crm_attribute --name stonith-timeout --update"
+    fencing_timeout = _seconds(only_value(property_values(cib, "stonith-timeout")), STONITH_TIMEOUT)
 
-    def too_short(name: str, wait: float, limit: float, command: str) -> list[Finding]:
-        return [finding(f"{name} is {wait:g} s, but Pacemaker's fencing timeout is {limit:g} s",
-                        "Fencing times out, and no node takes over.",
-                        f"{command} {math.ceil(1.2 * wait)}s")] * (limit <= wait)
+    def too_short(name: str, wait: float, limit: float, device: str = "") -> Iterator[Finding]:
+        """device: the fencing device whose own timeout is the limit, if any."""
+        if limit > wait:
+            return
+        enough = f"{math.ceil(1.2 * wait)}s"
+        yield finding(f"{name} is {wait:g} s, but Pacemaker's fencing timeout is {limit:g} s",
+                      "Fencing times out, and no node takes over.",
+                      f"crm_resource -r {device} -p pcmk_reboot_timeout -v {enough}" if device
+                      else property_command(cib, name_in_force(cib, "stonith-timeout"), enough))
 
     for resource in all_resources(cib):
         reboot_timeout = resource.value("pcmk_reboot_timeout")
         if resource.identifier in sbd_devices(cib) and facts.message_wait:
             yield from too_short("msgwait", facts.message_wait,
                                  _seconds(reboot_timeout, fencing_timeout),
-                                 f"crm_resource -r {resource.identifier} -p pcmk_reboot_timeout -v"
-                                 if reboot_timeout else set_fencing_timeout)
+                                 resource.identifier if reboot_timeout else "")
     # From Pacemaker 2.1.8 on, the fencing timeout is extended automatically.
     if is_diskless(cib) and (cibs.controller_version(cib) or (3,)) < (2, 1, 8):
         yield from too_short("stonith-watchdog-timeout", watchdog.fencing_time(cib, facts.settings),
-                             fencing_timeout, set_fencing_timeout)
+                             fencing_timeout)
 
 
 def _seconds(duration: str, default: float) -> float:

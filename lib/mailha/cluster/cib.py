@@ -35,6 +35,15 @@ _SHORTEST_ATTEMPT = 3.0
 BOOTSTRAP_OPTIONS = "cib-bootstrap-options"
 """Id of the property set that Pacemaker reads before all others."""
 
+NEW_NAMES = {"stonith-enabled": "fencing-enabled", "stonith-action": "fencing-action",
+             "stonith-timeout": "fencing-timeout", "fence-reaction": "fencing-reaction",
+             "stonith-watchdog-timeout": "fencing-watchdog-timeout"}
+"""The cluster properties that Pacemaker 3.0.2 has renamed.
+
+Since then, the new name overrides the old one. Earlier versions ignore the new name. The rest of
+mailha uses the old names, which all versions know.
+"""
+
 INFINITY = 1_000_000
 """Pacemaker's PCMK_SCORE_INFINITY."""
 
@@ -394,25 +403,48 @@ def _collect(cib: Cib, element: Element, parents: list[Element], resources: list
 
 
 def property_values(cib: Cib, name: str) -> frozenset[str | None]:
-    """Return all values that a cluster property can have, None for "not set"."""
+    """Return all values that a cluster property can have, None for "not set".
+
+    A renamed property is read under both names. If the version of the designated controller is
+    unknown, the result has the values for an old and for a new version.
+    """
+    sets = _property_sets(cib)
+    values = possible_values(cib, sets, name, first=BOOTSTRAP_OPTIONS)
+    if name not in NEW_NAMES or knows_new_names(cib) is False:
+        return values
+    overridden = join_layers([property_values(cib, NEW_NAMES[name]), values])
+    return overridden if knows_new_names(cib) else overridden | values
+
+
+def _property_sets(cib: Cib) -> list[Element]:
     sets = [cib.resolved(element) for element in cib.section("crm_config")
             if element.tag == "cluster_property_set"]
-    return possible_values(cib, [element for element in sets if element is not None], name,
-                           first=BOOTSTRAP_OPTIONS)
+    return [element for element in sets if element is not None]
 
 
-def renamed_property_values(cib: Cib, new: str, old: str) -> frozenset[str | None]:
-    """Return all values of a property that was renamed in Pacemaker 3.0.2.
+def spellings(name: str) -> list[str]:
+    """Return the old name of a cluster property, and its new name if it has one."""
+    return [name, NEW_NAMES[name]] if name in NEW_NAMES else [name]
 
-    Since 3.0.2, the new name overrides the old one. Earlier versions ignore the new name. If the
-    version of the designated controller is unknown, the values for both cases are returned.
+
+def name_in_force(cib: Cib, name: str) -> str:
+    """Return the name under which a cluster property must be set to take effect."""
+    if name not in NEW_NAMES or knows_new_names(cib) is False:
+        return name
+    return name if property_values(cib, NEW_NAMES[name]) == {None} else NEW_NAMES[name]
+
+
+def property_command(cib: Cib, name: str, value: str) -> str:
+    """Return the command that sets the cluster property with exactly this name.
+
+    It needs neither crm nor pcs, which refuse some changes of a cluster with a watchdog.
     """
-    old_name_values = property_values(cib, old)
-    uses_new_name = knows_new_names(cib)
-    if uses_new_name is False:
-        return old_name_values
-    new_name_values = join_layers([property_values(cib, new), old_name_values])
-    return new_name_values if uses_new_name else new_name_values | old_name_values
+    command = f"crm_attribute --name {name} --update {value}"
+    for attributes in _property_sets(cib):
+        # crm_attribute would change this set although it may not apply, or refuse to choose one.
+        if attributes.get("id") != BOOTSTRAP_OPTIONS and name in dict(pairs(cib, attributes)):
+            return f"{command} --set-name {BOOTSTRAP_OPTIONS}"
+    return command
 
 
 def knows_new_names(cib: Cib) -> bool | None:

@@ -14,7 +14,7 @@ from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.cluster import device_parameters, pacemaker, secrets, watchdog
 from mailha.cluster.cib import (Cib, CibNode, Resource, all_resources, boolean, is_zero,
-                                property_values, renamed_property_values)
+                                property_values)
 from mailha.cluster.device_parameters import ADDRESS
 from mailha.cluster.fence_agents import BMC_DEVICE, PLUG, FencingMethod, method_of
 from mailha.common import errors
@@ -343,5 +343,5 @@ def has_watchdog(cib: Cib, node: str) -> bool:
 
 def uses_watchdog(cib: Cib) -> bool:
     """Return True if a watchdog timeout is set, which diskless SBD requires."""
-    return not any(value is None or is_zero(value) for value in renamed_property_values(
-        cib, "fencing-watchdog-timeout", "stonith-watchdog-timeout"))
+    return not any(value is None or is_zero(value)
+                   for value in property_values(cib, "stonith-watchdog-timeout"))

@@ -21,8 +21,8 @@ import shlex
 from typing import Mapping, NamedTuple
 
 from mailha.cluster import devices, pacemaker, quorum
-from mailha.cluster.cib import (Cib, boolean, find, knows_new_names, property_values, read,
-                                renamed_property_values)
+from mailha.cluster.cib import (Cib, boolean, find, name_in_force, property_command,
+                                property_values, read)
 from mailha.cluster.devices import has_watchdog, powers_off, ways_to_fence, why_not_fenced
 from mailha.cluster.mail_pair import is_mail_pair
 from mailha.common import errors, text_files
@@ -37,10 +37,8 @@ RECORD = "/run/mailha/fencing-verdict"
 PAUSE = 1.0
 """Pause between checks of whether a lost node has been fenced, in seconds."""
 
-_NEW_PROPERTY, _OLD_PROPERTY = "fencing-enabled", "stonith-enabled"
-"""The property that enables fencing. The new name exists since Pacemaker 3.0.2."""
+_ENABLED = "stonith-enabled"
 
-_ENABLE_COMMANDS = "'crm configure property {0}=true' or 'pcs property set {0}=true'"
 _CREATE_COMMANDS = ("'crm configure primitive NAME stonith:AGENT ...' or "
                     "'pcs stonith create NAME AGENT ...'")
 
@@ -181,27 +179,29 @@ def check_fencing(machine: Machine, cib: Cib, node: str, resource: str, timeout:
 
 def fencing_disabled(cib: Cib) -> tuple[str, str]:
     """Return why fencing is disabled, and the remedy; both are empty if it is enabled."""
-    values = renamed_property_values(cib, _NEW_PROPERTY, _OLD_PROPERTY)
+    values = property_values(cib, _ENABLED)
     for value in sorted(value for value in values if value is not None):
-        name = fencing_option(cib) if value in property_values(cib,
-                                                               _NEW_PROPERTY) else _OLD_PROPERTY
+        name = fencing_option(cib)
+        if value not in property_values(cib, name):
+            name = _ENABLED
+        command = property_command(cib, name, "true")
         # Pacemaker's daemons disagree on the meaning of an invalid boolean, so it is rejected.
         if boolean(value) is None:
             return (f"the cluster property {name} is '{value}', which is neither true nor false",
-                    f"set it with {_ENABLE_COMMANDS.format(name)}")
+                    f"set it with '{command}'")
         if boolean(value) is False:
             state = ("STONITH may be off, depending on a rule or a second property set"
                      if len(values) > 1 else "STONITH is off")
-            return (f"{state} (cluster property {name}={value})",
-                    f"enable it with {_ENABLE_COMMANDS.format(name)}")
+            return f"{state} (cluster property {name}={value})", f"enable it with '{command}'"
     return "", ""
 
 
 def fencing_option(cib: Cib) -> str:
     """Return the name of the property that must be set to true to enable fencing."""
-    is_off = any(value is not None and not boolean(value)
-                 for value in property_values(cib, _NEW_PROPERTY))
-    return _NEW_PROPERTY if is_off and knows_new_names(cib) is not False else _OLD_PROPERTY
+    name = name_in_force(cib, _ENABLED)
+    # If the version of Pacemaker is unknown, the old name can be off although the new one is on.
+    is_off = any(value is not None and not boolean(value) for value in property_values(cib, name))
+    return name if is_off else _ENABLED
 
 
 def _find_fencing_loophole(cib: Cib, resource: str) -> errors.Degraded | None:
@@ -210,8 +210,7 @@ def _find_fencing_loophole(cib: Cib, resource: str) -> errors.Degraded | None:
         if value is not None and boolean(value) is not True:
             return errors.Degraded(
                 f"startup-fencing={value} lets Pacemaker assume that a node it never saw is off",
-                remedy="remove it with 'crm configure property startup-fencing=true' or "
-                       "'pcs property set startup-fencing=true'")
+                remedy=f"enable it with '{property_command(cib, 'startup-fencing', 'true')}'")
     primitive = find(cib, resource)
     for value in primitive.meta("requires") if primitive else ():
         if value is not None and value.lower() in ("nothing", "quorum"):

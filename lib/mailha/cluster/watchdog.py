@@ -15,7 +15,7 @@ import re
 from typing import NamedTuple
 
 from mailha.cluster import quorum
-from mailha.cluster.cib import Cib, property_values, renamed_property_values
+from mailha.cluster.cib import Cib, name_in_force, property_command, property_values
 from mailha.common import errors, text_files
 from mailha.node.machine import Machine
 
@@ -51,12 +51,12 @@ watchdog reset it (see absence.py).
 LEVEL = "watchdog"
 """The name of the watchdog in a fencing topology. It is not a resource."""
 
-PROPERTIES = {"stonith-watchdog-timeout": f"{FENCING_TIMEOUT}s", "no-quorum-policy": "suicide",
+PROPERTIES = {"stonith-watchdog-timeout": str(FENCING_TIMEOUT), "no-quorum-policy": "suicide",
               "fence-reaction": "panic"}
 """The cluster properties for a pair with a witness.
 
 no-quorum-policy must not be "freeze", because both nodes could then write to the disk when quorum
-returns.
+returns. The timeout has no unit, or crmsh 5.1 would refuse to change any property.
 """
 
 FILES = ("/etc/default/sbd", "/etc/sysconfig/sbd")
@@ -164,8 +164,7 @@ def fencing_time(cib: Cib, sbd: SbdSettings) -> float:
             return int(match[1]) * _SECONDS_PER_UNIT[match[2]]
         return 2.0 * sbd.timeout
 
-    return max(seconds(value or "0") for value in renamed_property_values(
-        cib, "fencing-watchdog-timeout", "stonith-watchdog-timeout"))
+    return max(seconds(value or "0") for value in property_values(cib, "stonith-watchdog-timeout"))
 
 
 def message_wait(machine: Machine, disk: str, timeout: float) -> int:
@@ -200,12 +199,12 @@ def no_vote_finding(corosync: str) -> errors.Degraded:
 
 def wrong_reaction(cib: Cib) -> list[errors.Degraded]:
     """Return a finding unless a node resets at once when it learns that it was fenced."""
-    values = renamed_property_values(cib, "fencing-reaction", "fence-reaction")
-    if {(value or "").lower() for value in values} == {"panic"}:
+    if {(value or "").lower() for value in property_values(cib, "fence-reaction")} == {"panic"}:
         return []
+    name = name_in_force(cib, "fence-reaction")
     return [errors.Degraded(
-        "fence-reaction is not panic: a node that was fenced by its watchdog can keep running",
-        remedy="set it with 'crm_attribute --name fence-reaction --update panic'")]
+        f"{name} is not panic: a node that was fenced by its watchdog can keep running",
+        remedy=f"set it with '{property_command(cib, name, 'panic')}'")]
 
 
 def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Degraded]:
@@ -231,11 +230,13 @@ def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Deg
                                                                      else 4), fencing_time(cib, sbd)
     findings = []
     if configured < required:
+        name = name_in_force(cib, "stonith-watchdog-timeout")
+        # With less than twice the timeout of sbd, crmsh 5.1 refuses to change any property.
+        seconds = max(math.ceil(required), 2 * sbd.timeout)
         findings.append(errors.Degraded(
-            f"stonith-watchdog-timeout is {configured:g} s, but a lost node can run for "
+            f"{name} is {configured:g} s, but a lost node can run for "
             f"{required:g} s: two nodes can mount the disk",
-            remedy=f"set it with 'crm_attribute --name stonith-watchdog-timeout --update "
-                   f"{math.ceil(required)}s'"))
+            remedy=f"set it with '{property_command(cib, name, str(seconds))}'"))
     if sync > sbd.timeout:
         findings.append(errors.Degraded(
             f"sync_timeout of the quorum device is {sync:g} s, more than SBD_WATCHDOG_TIMEOUT "

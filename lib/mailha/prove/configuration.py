@@ -11,8 +11,8 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from mailha.cluster import constraints
-from mailha.cluster.cib import (INFINITY, Cib, Resource, all_resources, boolean, is_zero,
-                                knows_new_names, only_value, property_values, score)
+from mailha.cluster.cib import (INFINITY, NEW_NAMES, Cib, Resource, all_resources, boolean,
+                                is_zero, knows_new_names, only_value, property_values, score)
 from mailha.cluster.device_parameters import ADDRESS, TARGETS, fence_resources
 from mailha.cluster.devices import (Device, devices, has_watchdog, hosts_of_map, levels,
                                     uses_watchdog)
@@ -26,9 +26,6 @@ MAX_NODES, MAX_RESOURCES = 16, 100
 """The size limits. A larger proof would take hours. Fence devices count as resources."""
 
 _EXPECTS_EQUAL = {"eq": True, "ne": False}
-
-_RENAMED_FENCING_OPTIONS = ("enabled", "action", "timeout", "watchdog-timeout")
-"""Options that are named fencing-* since Pacemaker 3.0.2, and stonith-* in older versions."""
 
 
 class UnsupportedConfiguration(errors.Failed):
@@ -322,8 +319,7 @@ class ProvedConfiguration:
                  for pair in attributes]
         names = {pair.get("name") for _, pair in pairs}
         has_new_names = knows_new_names(Cib(self._configuration))
-        for new, old in ((f"fencing-{name}", f"stonith-{name}")
-                         for name in _RENAMED_FENCING_OPTIONS):
+        for old, new in NEW_NAMES.items():
             ignored = new if has_new_names is False \
                 else old if has_new_names and new in names else ""
             for attributes, pair in pairs:

@@ -34,6 +34,12 @@ TIMEOUT = 60.0
 MEMORY_DIRECTORY = "/dev/shm"
 """The directory for temporary copies. They may contain passwords, so they stay off the disk."""
 
+_CRMSH_SETTINGS = "[core]\ncheck_frequency = never\n"
+"""Keeps crmsh from judging a configuration by this machine, which need not be a node.
+
+Even with --force, crmsh 5.1 refuses a watchdog timeout unless sbd runs here.
+"""
+
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _SHELL_SCRIPT = re.compile(r"\A#!|^\s*(sudo\s+)?(/\S*/)?(pcs|crm)\s", re.MULTILINE)
 """Matches a shell script that builds a cluster."""
@@ -178,7 +184,13 @@ def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
     """
     by_program: dict[str, list[shell.Command]] = {"pcs": [], "crm": []}
     for command in shell.commands(text):
-        by_program.get(os.path.basename(command.words[0]), []).append(command)
+        program, *arguments = command.words
+        if program == "crm_attribute" and len(arguments) == 4 \
+                and arguments[::2] == ["--name", "--update"]:
+            # A script needs this for the watchdog timeout, which pcs sets only where sbd runs.
+            program = "pcs"
+            command = command._replace(words=["pcs", "property", "set", "=".join(arguments[1::2])])
+        by_program.get(os.path.basename(program), []).append(command)
     if not any(by_program.values()):
         raise errors.Failed(f"{path} contains no pcs or crm command")
     builder = pcs.CibBuilder(cib)
@@ -325,10 +337,13 @@ def _run_on_cib_file(children: Children, command: list[str], cib: bytes) -> byte
         with open(file, "wb") as draft:
             draft.write(cib)
         os.chmod(file, 0o600)
+        settings = os.path.join(directory, "crm.conf")
+        with open(settings, "w", encoding="utf-8") as stream:
+            stream.write(_CRMSH_SETTINGS)
         try:
             # crm keeps settings and a history in the home directory, so give it a temporary one.
             children.run(command, timeout=TIMEOUT, environment={
-                **ENVIRONMENT, "CIB_file": file, "HOME": directory})
+                **ENVIRONMENT, "CIB_file": file, "HOME": directory, "CRM_CONFIG_FILE": settings})
         except ChildMissing:    # only crm can be missing, because cibadmin has already run
             raise errors.Failed(f"cannot read input for crmsh: {command[0]} is not installed",
                                 remedy="install the crmsh package, or use a CIB in XML") from None

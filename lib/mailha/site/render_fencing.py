@@ -7,7 +7,7 @@ from typing import Mapping, Sequence
 
 from mailha.agent.loading import FENCE_AGENTS
 from mailha.cluster import watchdog
-from mailha.cluster.cib import Cib, CibNode, all_resources
+from mailha.cluster.cib import Cib, CibNode, all_resources, name_in_force
 from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.products.product import Primitive, operations
@@ -77,6 +77,7 @@ def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
     patch = Patch(old=old)
     devices_by_node = {node: power_devices(running, node) for node in running.members()}
     options = _watchdog_properties(site, is_only_fencing=not any(devices_by_node.values()))
+    options = {name_in_force(running, name): value for name, value in options.items()}
     patch.pairs("crm_config", "cluster_property_set", options, "cib-bootstrap-options")
     in_new_levels: set[str] = set()
     for node, names in devices_by_node.items():

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Sequence
 
 from mailha.cluster import devices, mirrors, watchdog
-from mailha.cluster.cib import Cib, all_resources
+from mailha.cluster.cib import Cib, all_resources, spellings
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
@@ -241,7 +241,9 @@ class DisableWatchdogFencing(Step):
 
 def removal_command(running: Cib) -> list[str]:
     """Return the command that deletes all watchdog settings from the CIB."""
-    paths = [f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES]
+    paths = []
+    for option in watchdog.PROPERTIES:
+        paths += [f"//crm_config//nvpair[@name='{name}']" for name in spellings(option)]
     paths += [
         f"//fencing-level[@index='{render_fencing.LAST_RESORT}']",
         f"//fencing-level[starts-with(@id, '{render_fencing.FIRST_LEVEL}')]",
