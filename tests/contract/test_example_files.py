@@ -34,6 +34,7 @@ def bob(sandbox: Sandbox) -> Sandbox:
     """A machine with bob's addresses, that of the database among them."""
     shutil.copytree(EXAMPLES, sandbox.path("/examples"))
     sandbox.run(["sh", "-ec", NETWORK], timeout=LIMIT, check=True)
+    sandbox.path("/var/lib/corosync").mkdir(exist_ok=True)      # Debian 14 leaves that to the unit
     return sandbox
 
 
