@@ -2,9 +2,11 @@
 """A backup dumps the server that a unit runs, and a restore loads it there, with real databases."""
 
 import os
+import shlex
 
 import pytest
 
+from mailha.products import programs
 from mailserver.recipe import DATABASES
 from twonode import image, layer
 from twonode.bare import BareSandbox
@@ -191,3 +193,28 @@ def test_redis_with_another_configuration_is_saved_and_restored(sh):
     assert "is of the server in /var/lib/redis" in sh("refused load redis-server")
     sh(f"mv /root/redis-server.origin {DUMPS}; load redis-server")
     assert sh(f"{cli}; {start}; dump redis-server >&2; $cli get name") == "saved"
+
+
+# The redis.conf of Debian 14 ends with such an include.
+REDIS_INCLUDES = """
+mkdir /etc/redis/post.d; cli=redis-cli
+printf '%s\\n' 'include /etc/redis/post.d/*.conf' 'repl-diskless-sync-delay 0' \\
+    'pidfile /run/own.pid' >>/etc/redis/redis.conf
+"""
+
+
+def test_redis_is_not_empty_after_a_restore_if_an_included_file_has_appendonly(sh):
+    start = "redis-server /etc/redis/redis.conf; await test -s /run/own.pid; await $cli ping"
+    restored = sh(f"""{REDIS_INCLUDES}
+        printf 'AppendOnly yes' >/etc/redis/post.d/journal.conf
+        {start}; $cli set name saved >&2; dump redis-server >&2; end /run/own.pid
+        chown -R redis /var/lib/redis; load redis-server >&2; {start}; $cli get name""")
+    assert restored == "saved"
+
+
+def test_redis_is_not_taken_for_durable_if_an_included_file_turns_appendonly_off(sh):
+    inspect = f"sh -euc {shlex.quote(programs.REDIS.inspect)}"
+    sh(f"sed -i 's/^appendonly no/appendonly yes/' /etc/redis/redis.conf; {REDIS_INCLUDES}")
+    assert sh(inspect) == ""
+    sh("printf '%s\\n' 'appendonly no' 'include /etc/redis/post.d/*' >/etc/redis/post.d/off.conf")
+    assert sh(inspect) == "redis-journal /etc/redis/redis.conf:appendonly=yes"

@@ -24,9 +24,19 @@ find_config() {
 # shellcheck disable=SC2086  # a list of files
 config=$(find_config ${options?})
 
+# directives FILE: print its settings, with those of the included files in their place.
+directives() {
+    grep -v '^#' "$1" | tr -d '"\r' | while read -r key value; do
+        printf '%s %s\n' "$key" "$value"
+        [ "$key" != include ] || for part in $value; do
+            [ ! -f "$part" ] || [ "$part" -ef "$1" ] || directives "$part"
+        done
+    done
+}
+
 # setting NAME: print a value of the server's configuration.
 setting() {
-    sed -n "s/^$1  *//p" "${config:-/dev/null}" | tail -n 1 | tr -d '"\r'
+    directives "${config:-/dev/null}" | sed -n "s/^$1 //Ip" | tail -n 1
 }
 
 dump() {

@@ -24,7 +24,15 @@ CYRUS = Program(
 _REDIS_CLIENT = """\
 config=$(ls -U /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null |
     head -n 1)
-setting() { sed -n "s/^$1  *//p" "${config:-/dev/null}" | tail -n 1 | tr -d '"\\r'; }
+directives() {    # as in dumps/redis.sh
+    grep -v '^#' "$1" | tr -d '"\\r' | while read -r key value; do
+        printf '%s %s\\n' "$key" "$value"
+        [ "$key" != include ] || for part in $value; do
+            [ ! -f "$part" ] || [ "$part" -ef "$1" ] || directives "$part"
+        done
+    done
+}
+setting() { directives "${config:-/dev/null}" | sed -n "s/^$1 //Ip" | tail -n 1; }
 password=$(setting requirepass); socket=$(setting unixsocket); port=$(setting port)
 [ -z "$password" ] || export REDISCLI_AUTH="$password"
 client="$(command -v redis-cli || command -v valkey-cli || echo false) -p ${port:-6379}"
