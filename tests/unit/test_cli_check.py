@@ -103,6 +103,15 @@ def test_healthy_cluster_as_text(node):
     assert output.out.startswith("No danger to the mail was found on alice and bob: a test message")
 
 
+@pytest.mark.parametrize(
+    "code, links", [(1, b""), (0, b"LINK ID 0\n\t\tnodeid  2:\tlink enabled:1\tlink connected:0\n")]
+)
+def test_links_are_not_healthy_because_corosync_is_not_understood(node, code, links):
+    node.children.answer(["/usr/sbin/corosync-cfgtool"], code=code, stdout=links)
+    output = call(node, "check")
+    assert output.code == 3 and "Corosync's links" in " ".join((output.out + output.err).split())
+
+
 REFUSED = Outcome(SMTP, "192.0.2.50:25", "critical", "192.0.2.50:25 answers '451 4.7.1 Service "
                   "unavailable'", "see the log")
 

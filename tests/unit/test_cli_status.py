@@ -199,7 +199,7 @@ def test_clean_shutdown_is_reported_after_15_minutes(pair):
     pair.machine.children.answer(["/usr/sbin/corosync-cfgtool"],
                                  stdout=b"LINK ID 0 udp\n nodeid: 2: disconnected\n")
     assert not pair.minutes(14) and "cable" not in pair.status().out
-    pair.machine.children.answer(["/usr/sbin/corosync-cfgtool"])
+    pair.machine.children.answer(["/usr/sbin/corosync-cfgtool"], stdout=b"LINK ID 0 udp\n")
     result = pair.status()
     assert result.code == 1 and result.out.startswith(OFF) and "on bob: power it on" in result.out
     assert pair.minutes(5) == [OFF]

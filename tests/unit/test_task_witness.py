@@ -69,3 +69,13 @@ def test_connected_cluster_is_not_removed():
     carol.children.answer(["corosync-qnetd-tool"], stdout=b'Cluster "mail":\n')
     assert "is connected to this witness" in pair.run("witness --remove mail", on="carol").err
     assert "witness --serve mail" in carol.read(AUTHORIZED_KEYS)
+
+
+def test_cluster_is_removed_only_if_qnetd_answers_or_is_stopped():
+    pair, carol = three_machines()
+    prepare(pair)
+    carol.children.answer(["corosync-qnetd-tool"], code=1)
+    assert pair.run("witness --remove mail", on="carol").code
+    assert "witness --serve mail" in carol.read(AUTHORIZED_KEYS)
+    carol.children.answer(["corosync-qnetd-tool"], code=3)
+    assert pair.run("witness --remove mail", on="carol").code == 0

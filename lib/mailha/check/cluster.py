@@ -15,6 +15,7 @@ from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.devices import HiddenAddresses
 from mailha.cluster.pacemaker import Status
 from mailha.cluster.quorum import QuorumVotes
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import service
 from mailha.site.monitor_pause import MonitorPause
@@ -23,6 +24,7 @@ from mailha.site.routed import RoutedAddress
 from mailha.site.service import MailService
 
 LINK_STATUS_COMMAND = ("/usr/sbin/corosync-cfgtool", "-s")
+_LINK_STATES = {"localhost", "connected", "disconnected"}
 
 
 @dataclass
@@ -90,7 +92,13 @@ def is_on(cib: Cib, name: str) -> bool:
 def links(machine: Machine, timeout: float) -> str:
     """Return the link status that Corosync prints. Raises errors.Failed."""
     result = machine.children.run(LINK_STATUS_COMMAND, timeout=timeout, accept=(0, 1))
-    return result.stdout.decode("utf-8", "replace")
+    output = result.stdout.decode("utf-8", "replace")
+    states = set(re.findall(r"nodeid:?\s+\d+:?\s+(\w*)", output))
+    if not re.search(r"(?m)^(LINK|RING) ID \d", output) or states - _LINK_STATES:
+        raise errors.Failed(
+            "cannot determine the state of Corosync's links", remedy="run 'corosync-cfgtool -s'"
+        )
+    return output
 
 
 def broken_links(output: str) -> list[tuple[str, str]]:

@@ -229,8 +229,9 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
                           pause=monitor_pause.read(machine),
                           replacement=unfinished_replacement(machine),
                           hidden_addresses=hidden_addresses(machine, cib))
-    try:
+    with errors.recorded_in(facts.unknown):
         situation.links = cluster.links(machine, timeout)
+    try:
         if situation.votes.device_votes or watchdog.sbd_devices(cib):
             situation.ballot = witness.query_votes(machine, timeout)
         situation.fencing = stonith.check_fencing(machine, cib, here, "", timeout)

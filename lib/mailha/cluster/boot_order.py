@@ -29,8 +29,15 @@ def cycle(machine: Machine) -> list[str]:
             environment={**ENVIRONMENT, "SYSTEMD_UNIT_PATH": _UNIT_PATH}, accept=range(256))
     except ChildMissing:
         return []
-    for report in os.fsdecode(result.stdout + result.stderr).split("Found ordering cycle")[1:]:
-        units = set(re.findall(r"(\S+)/(?:start|verify-active)\b", report))
+    output = os.fsdecode(result.stdout + result.stderr)
+    cycles = [set(re.findall(r"(\S+)/(?:start|stop|verify-active)\b", report))
+              for report in output.split("Found ordering cycle")[1:]]
+    # The exit code shows neither a cycle nor that no unit was read.
+    unknown = re.search(r".*(Failed to initialize manager|ordering cycle).*", output)
+    if unknown and not any(cycles):
+        raise errors.Failed(f"cannot check the boot order: {errors.one_line(unknown[0])}",
+                            remedy="run 'systemd-analyze verify default.target'")
+    for units in cycles:
         if units & _CLUSTER:
             return sorted(units)
     return []

@@ -14,6 +14,7 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from mailha.common import errors
+from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 
 MONITOR = ("/usr/sbin/crm_mon", "-1", "--output-as=xml")
@@ -84,10 +85,32 @@ def own_name(machine: Machine, timeout: float) -> str:
 def attributes(machine: Machine, name: str, timeout: float) -> dict[str, str]:
     """Return the value of a node attribute by node; {} if Pacemaker does not answer."""
     try:
-        output = run_tool(machine, [ATTRIBUTES, "--name", name, "--query", "--all"], timeout)
+        return _query_attribute(machine, name, timeout)
     except errors.Failed:
         return {}
-    return dict(re.findall(r'host="([^"]+)" value="([^"]+)"', output.decode("utf-8", "replace")))
+
+
+def running_tasks(machine: Machine, timeout: float) -> dict[str, str]:
+    """Return the command in progress by node. Raises errors.Failed if that is unknown."""
+    try:
+        return _query_attribute(machine, TASK, timeout)
+    except errors.Failed as error:
+        raise errors.Failed(f"cannot determine whether a task is running: {error.reason}",
+                            remedy="see 'systemctl status pacemaker', and try again") from None
+
+
+def _query_attribute(machine: Machine, name: str, timeout: float) -> dict[str, str]:
+    """Return {} if no node has the attribute, or Pacemaker is stopped. Raises errors.Failed."""
+    try:
+        output = run_tool(machine, [ATTRIBUTES, "--name", name, "--query", "--all"], timeout)
+    except ChildTimedOut:
+        raise
+    except ChildFailed:
+        return {}       # each release has another exit code for an attribute that was never set
+    values = re.findall(r'host="([^"]+)" value="([^"]*)"', output.decode("utf-8", "replace"))
+    if output.strip() and not values:
+        raise errors.Failed(f"cannot parse the output of {ATTRIBUTES}")
+    return {node: value for node, value in values if value}
 
 
 def set_attribute(machine: Machine, name: str, value: str, timeout: float, node: str = "") -> None:

@@ -21,6 +21,12 @@ does not change with every reading."""
 
 STATUS = ("drbdsetup", "status", "all", "--statistics")
 
+NO_RESOURCES = "No currently configured DRBD"
+"""What DRBD 9 prints in place of a status. DRBD 8.4 prints nothing."""
+
+OTHER_ERROR = 20
+"""The exit code of drbdsetup if the kernel has no DRBD, but also for other errors."""
+
 UP_TO_DATE = "UpToDate"
 DISKLESS = "Diskless"
 
@@ -73,10 +79,12 @@ class Mirror(NamedTuple):
 
 
 def parse(output: str) -> dict[str, Mirror]:
-    """Return the resources in the output of STATUS, by name."""
+    """Return the resources in the output of STATUS, by name. Raises errors.Failed."""
     resources = {}
     for section in re.split(r"^(?=\S)", output, flags=re.MULTILINE):
-        head = re.match(r"(\S+) role:(\w+)", section)
+        head = re.match(r"(\S+)\s+role:(\w+)", section)
+        if section.strip() and not head and NO_RESOURCES not in section:
+            raise errors.Failed(f"cannot parse DRBD's status: {errors.one_line(section)[:60]}")
         if head:
             peer = re.findall(r"\bpeer-disk:(\w+)", section)
             resources[head[1]] = Mirror(
@@ -95,7 +103,9 @@ def parse(output: str) -> dict[str, Mirror]:
 
 def status(machine: Machine, timeout: float) -> dict[str, Mirror]:
     """Return all resources by name; {} if DRBD is not running. Raises errors.Failed."""
-    result = machine.children.run(STATUS, timeout=timeout, accept=range(256))
+    is_loaded = machine.files.exists(PROGRESS)
+    result = machine.children.run(STATUS, timeout=timeout,
+                                  accept=(0,) if is_loaded else (0, OTHER_ERROR))
     return parse(result.stdout.decode("utf-8", "replace"))
 
 

@@ -80,7 +80,7 @@ def read(machine: Machine) -> MonitorPause | None:
 
 def require_none(machine: Machine, remedy: str = _WAIT_REMEDY) -> None:
     """Raise errors.Failed during a pause on any node. A task would start the stopped services."""
-    commands = pacemaker.attributes(machine, pacemaker.TASK, TIMEOUT)
+    commands = pacemaker.running_tasks(machine, TIMEOUT)
     if machine.files.exists(RECORD) and machine.files.is_locked(LOCK):
         commands["this node"] = COMMAND  # a task that begins now has replaced the attribute
     for node, command in commands.items():

@@ -335,12 +335,9 @@ def stop(hosts: Sequence[Node], primary: Node) -> None:
 
 
 def why_behind(host: Node) -> str:
-    """Return why the peer cannot take over, such as "12.34 % copied", or "" if it can.
-
-    The result is also "" on a machine without a mirrored disk.
-    """
+    """Return why the peer cannot take over, such as "12.34 % copied", or "" if it can."""
     mirror = status(host)
-    return mirror.why_behind if mirror else ""
+    return mirror.why_behind if mirror else f"DRBD reports no state on {host.name}"
 
 
 def status(host: Node, resource: str = NAME) -> Mirror | None:
@@ -363,13 +360,15 @@ class WaitForMirror(Uncommitted):
     def apply(self) -> None:
         """Wait."""
 
-        def is_synchronised() -> bool:
+        def has_ended() -> bool:
             self.pair.standby.run(["true"])  # a dead standby ends the wait
-            return not why_behind(self.node)
+            mirror = status(self.node)
+            return mirror is None or not mirror.why_behind
 
-        if not wait_until(SYNC_TIMEOUT, is_synchronised):
+        wait_until(SYNC_TIMEOUT, has_ended)
+        if behind := why_behind(self.node):
             raise errors.Failed(
-                f"the mirrored disk is not up to date ({why_behind(self.node)})",
+                f"the mirrored disk is not up to date ({behind})",
                 remedy=f"see 'drbdadm status {NAME}'",
             )
 

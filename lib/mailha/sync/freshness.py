@@ -12,6 +12,7 @@ import os
 from contextlib import suppress
 
 from mailha.common import errors
+from mailha.node.commands import ChildTimedOut
 from mailha.node.machine import Machine
 
 STAMP = "/run/mailha/sync/.compared"
@@ -38,15 +39,19 @@ def record_comparison(machine: Machine) -> None:
 
 
 def age(machine: Machine, node: str) -> float:
-    """Return the seconds since the last comparison; infinity if a later change is missing."""
+    """Return the seconds since the last comparison; infinity if a change may be missing."""
     try:
         compared_at = float(machine.files.read(STAMP))
     except (OSError, ValueError, errors.Failed):
         return math.inf
-    with suppress(errors.Failed):  # the query fails if the attribute was never set
+    try:
         query = [*ATTRIBUTE_COMMAND, "--node", node, "--query"]
         if b'value="true"' in machine.children.run(query, timeout=ATTRIBUTE_TIMEOUT).stdout:
             return math.inf
+    except ChildTimedOut:
+        return math.inf
+    except errors.Failed:
+        pass  # the attribute was never set
     return machine.clock.monotonic() - compared_at
 
 

@@ -122,7 +122,7 @@ def _is_active(machine: Machine) -> bool:
 def require_none_elsewhere(machine: Machine) -> None:
     """Raise errors.Failed if a task is running on another node, or `mailha run` on any node."""
     monitor_pause.require_none(machine)
-    for node, command in pacemaker.attributes(machine, TASK, TIMEOUT).items():
+    for node, command in pacemaker.running_tasks(machine, TIMEOUT).items():
         if node != pacemaker.own_name(machine, TIMEOUT):
             raise errors.Failed(
                 f"'mailha {command}' is running on {node}",

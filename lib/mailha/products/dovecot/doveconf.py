@@ -246,6 +246,7 @@ def read(machine: Machine, timeout: float) -> Settings:
 
     Raises errors.NotInstalled if Dovecot is not installed.
     Raises errors.NotAllowedHere, with the file and line, if the configuration contains an error.
+    Raises errors.Failed if the settings are unknown.
     """
     try:
         result = machine.children.run(["doveconf", "-aP"], timeout=timeout, accept=range(256))
@@ -257,7 +258,11 @@ def read(machine: Machine, timeout: float) -> Settings:
         reason = errors.one_line(messages[-1] if messages else "?")
         raise errors.NotAllowedHere(f"Dovecot refuses its configuration: {reason}",
                                     remedy="correct it, and test it with 'doveconf -n'")
-    return Settings(result.stdout.decode("utf-8", "surrogateescape"))
+    settings = Settings(result.stdout.decode("utf-8", "surrogateescape"))
+    if not settings.all.blocks and not any(settings.all.settings.values()):
+        raise errors.Failed("cannot parse the output of 'doveconf -a'",
+                            remedy="run it by hand; this Dovecot may need a newer mailha")
+    return settings
 
 
 def version(machine: Machine, timeout: float) -> Version:

@@ -19,7 +19,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.pair.access import key_expiry
-from mailha.pair.node import local
+from mailha.pair.node import NO_SUCH_PROGRAM, local
 from mailha.steps import packages
 from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN, SYSTEMCTL
 from mailha.sync import peers
@@ -172,8 +172,8 @@ def remove(machine: Machine, cluster: str) -> None:
             f"this witness has no cluster '{cluster}'",
             remedy=f"'ls {CLUSTERS_DIRECTORY}' shows the names",
         )
-    # The tool fails if the daemon is not running, and then no cluster is connected.
-    connected = local(machine).attempt(["corosync-qnetd-tool", "-l"]).stdout
+    # 3: the daemon is not running, so no cluster is connected.
+    connected = local(machine).run(["corosync-qnetd-tool", "-l"], accept=(0, 3, NO_SUCH_PROGRAM))
     if f'Cluster "{cluster}":' in connected:
         raise errors.Failed(
             f"the cluster '{cluster}' is connected to this witness",
