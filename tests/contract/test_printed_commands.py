@@ -162,7 +162,8 @@ def test_prove_reads_the_witness_example_where_sbd_does_not_run(sandbox, form, t
         clusterplan.write(sandbox, f"/{name.partition('/')[2]}", text)
     result = sandbox.run(["mailha", "prove", "--json", "/cluster", "/witness"], timeout=5 * LIMIT)
     assert result.returncode == 0, result.stdout + result.stderr
-    assert "each node has a watchdog, and SBD is running" in json.loads(result.stdout)["assumed"]
+    assumed = "; ".join(json.loads(result.stdout)["assumed"])
+    assert "SBD is running" in assumed and "does not set" not in assumed
 
 
 def remedies(running):

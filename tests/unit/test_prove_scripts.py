@@ -178,6 +178,14 @@ def test_a_here_document_belongs_to_the_command_that_reads_it():
         (["cat"], ""), (["crm", "configure"], "primitive a Dummy\n")]
 
 
+def test_name_of_the_cib_file_is_not_reported_as_an_unknown_value():
+    builder = pcs.CibBuilder(ElementTree.fromstring("<cib><configuration/></cib>"))
+    script = "pcs cluster cib $old; pcs -f $new resource create a Dummy fake=$X --group $Y"
+    for command in shell.commands(script):
+        builder.run(command)
+    assert builder.unknown == {"$X", "$Y"}
+
+
 def test_unknown_variable_becomes_a_placeholder():
     [command] = [parsed for parsed in shell.commands("X=$(hostname)\npcs cluster setup a $X $Y")
                  if parsed.words[0] == "pcs"]

@@ -45,12 +45,14 @@ class CibBuilder:
     """Applies pcs commands to a CIB.
 
     notes: what was skipped, as sentences without a full stop.
+    unknown: the variables that the script does not set, and that affect the configuration.
     """
 
     def __init__(self, cib: Element) -> None:
         self._configuration = _child(cib, "configuration")
         self._ids = {element.get("id") for element in cib.iter()}
         self.notes: list[str] = []
+        self.unknown: set[str] = set()
         self._unmonitored: set[str] = set()
         for section in ("crm_config", "nodes", "resources", "constraints"):
             _child(self._configuration, section)
@@ -64,6 +66,8 @@ class CibBuilder:
             if words[:2] == ["quorum", "device"]:
                 self.notes.append("there is no quorum device (--corosync FILE reads it)")
             return
+        options.pop("-f", None)
+        self.unknown |= command._replace(words=[*words, *options.values()]).unknown()
         subject, verb, *rest = command._replace(words=words).resolved_words()
         try:
             if subject == "property":

@@ -201,8 +201,7 @@ def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
         builder.run(command)
     builder.finish()
     notes += builder.notes
-    used = [*by_program["pcs"], *by_program["crm"]]
-    unknown = sorted(set().union(*(command.unknown() for command in used)))
+    unknown = sorted(builder.unknown.union(*(command.unknown() for command in by_program["crm"])))
     if unknown:
         notes.append(f"the script does not set {', '.join(unknown)}, so the names are used as "
                      "values")
