@@ -20,7 +20,7 @@ import pytest
 import clusterplan
 from clusterplan import LIMIT
 from mailha.check.groups import colocation_command, order_commands
-from mailha.cluster.cib import parse
+from mailha.cluster.cib import NEW_NAMES, parse
 from mailha.cluster.disks import filesystems
 from twonode import image
 from twonode.sandbox import Sandbox
@@ -116,11 +116,15 @@ SMALL_TALK = re.compile(
     r"INFO: |Adding \S+ \S+ \(kind: |Defaults do not apply|node existence in the cluster"
     r"|unknown attribute 'critical'"                                 # crmsh before 4.5
     r"|Meta attributes of [a-z /]+ are not validated"                # pcs 0.12.3, for any of them
+    r"|^Configuration may need attention$"                           # follows each other warning
     r"|'(start|stop|monitor)' is not a valid operation name"         # for an unknown agent
     r"|Removing (Constraint - |references:|dependant elements?:)|Deleting Resource - ")
 
 # pcs 0.12 runs the agents' validation, and this machine has neither the disks nor the network.
 LOOKS_AROUND = re.compile(r"Validati(ng|on) |^  |Module drbd not found")
+
+# Pacemaker 3.0.2 deprecates the only names of these properties that all versions know.
+OLD_NAMES = re.compile("|".join(f"{old}.*{new}" for old, new in NEW_NAMES.items()))
 
 PCS = """#!/bin/sh
 exec python3 -IS /shim/quick_pcs.py ask "$@"
@@ -280,7 +284,12 @@ def test_crm_loads_example_without_warnings(
     assert complaints(loaded.by("crm", example), example) == []
     clusterplan.write(machine, "/verify.xml", loaded[example])
     result = machine.run(["crm_verify", "-V", "--xml-file", "/verify.xml"], timeout=LIMIT)
-    assert (result.returncode, result.stdout + result.stderr) == (0, "")
+    output = (result.stdout + result.stderr).splitlines()
+    if any(map(OLD_NAMES.search, output)):
+        assert [line for line in output if not OLD_NAMES.search(line)] == [
+            "Configuration may need attention"]
+    else:
+        assert (result.returncode, output) == (0, [])
 
 
 @pytest.mark.parametrize("example", variants(EVERY, slow=set(EVERY) - {"cyrus-shared-storage"}))
@@ -308,7 +317,7 @@ def complaints(loaded: Loaded, example: str) -> List[str]:
                  for server in ("cyrus", "dovecot") if server in example]
     return [line for line in loaded.output
             if line and not SMALL_TALK.search(line) and not LOOKS_AROUND.search(line)
-            and not any(name in line for name in expected)]
+            and not OLD_NAMES.search(line) and not any(name in line for name in expected)]
 
 
 @pytest.mark.parametrize("example", FENCED)
