@@ -3,9 +3,10 @@
 
 import pytest
 from configurations import configuration, device
+from fake_machine import FakeMachine
 from guard_node import GuardNode
 
-from mailha.cluster import cib, devices, fence_agents, power
+from mailha.cluster import cib, devices, fence_agents, power, watchdog
 
 BMCS = """fence_ipmi fence_bmc_redfish fence_racadm fence_redfish fence_drac5 fence_ipmilan
     fence_ipmilanplus fence_idrac fence_ilo fence_ilo5_ssh fence_imm fence_drac fence_rsa fence_rsb
@@ -70,3 +71,12 @@ def test_two_bmcs_behind_one_address_are_told_apart_only_by_what_the_agent_reads
     for name in ("ipport", "systems_uri", "module", "plug", "port", "target", "username"):
         is_reported = bool(list(devices.shared_addresses(model(agent, name, "1", "2"))))
         assert is_reported == (name not in ["ipport", *selectors]), name
+
+
+def test_drill_does_not_time_out_while_sbd_waits_for_the_reset():
+    machine, configured = FakeMachine(), model("fence_sbd")
+    machine.children.answer(["/usr/sbin/fence_sbd"])
+    power.power_off(machine, configured, devices.devices(configured)["st-bob"], "bob")
+    passed = dict(line.split(b"=", 1) for line in machine.children.ran[-1].stdin.splitlines())
+    # 20 is the default of fence-agents 4.7.
+    assert int(passed.get(b"power_timeout", 20)) > watchdog.MESSAGE_WAIT

@@ -76,6 +76,9 @@ def _agent_input(parameters: Mapping[str, str], device: Device, node: str, actio
     """
     settings = {name: value for name, value in parameters.items() if not name.startswith("pcmk_")}
     settings["action"] = action
+    if device.method.kind == fence_agents.WATCHDOG:
+        # fence_sbd has no time limit under Pacemaker. Its default may end before msgwait does.
+        settings.setdefault("power_timeout", f"{POWER_OFF_TIMEOUT:.0f}")
     if node:
         settings["nodename"] = node
     argument = _host_argument(parameters, device)
