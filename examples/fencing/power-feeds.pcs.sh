@@ -38,8 +38,9 @@ cluster stonith create fence_feed_b fence_apc_snmp \
     op start interval=0s timeout=60s monitor interval=300s timeout=60s \
     meta migration-threshold=INFINITY failure-timeout=2min
 
-# Order of the levels
-cluster stonith level add 1 bob fence_bob
-cluster stonith level add 2 bob fence_feed_a fence_feed_b
-cluster stonith level add 1 alice fence_alice
-cluster stonith level add 2 alice fence_feed_a fence_feed_b
+# Order of the levels. pcs refuses an unknown node, but a draft from "cibadmin --empty" has none yet.
+if grep -q '<node ' "$file"; then force=; else force=--force; fi
+cluster stonith level add 1 bob fence_bob $force
+cluster stonith level add 2 bob fence_feed_a fence_feed_b $force
+cluster stonith level add 1 alice fence_alice $force
+cluster stonith level add 2 alice fence_feed_a fence_feed_b $force

@@ -36,8 +36,9 @@ cluster stonith create fence_alice_second fence_ipmi \
 cluster constraint location fence_bob_second avoids bob
 cluster constraint location fence_alice_second avoids alice
 
-# Order of the levels
-cluster stonith level add 1 bob fence_bob
-cluster stonith level add 2 bob fence_bob_second
-cluster stonith level add 1 alice fence_alice
-cluster stonith level add 2 alice fence_alice_second
+# Order of the levels. pcs refuses an unknown node, but a draft from "cibadmin --empty" has none yet.
+if grep -q '<node ' "$file"; then force=; else force=--force; fi
+cluster stonith level add 1 bob fence_bob $force
+cluster stonith level add 2 bob fence_bob_second $force
+cluster stonith level add 1 alice fence_alice $force
+cluster stonith level add 2 alice fence_alice_second $force

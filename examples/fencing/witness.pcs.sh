@@ -21,8 +21,10 @@ cluster() { pcs -f "$file" "$@"; }
 # Level 1
 cluster stonith update fence_bob race_delay= pcmk_reboot_retries=1 pcmk_off_retries=1
 cluster stonith update fence_alice race_delay= pcmk_reboot_retries=1 pcmk_off_retries=1
-cluster stonith level add 1 bob fence_bob
-cluster stonith level add 1 alice fence_alice
+# pcs refuses a level for an unknown node, but a draft from "cibadmin --empty" has no nodes yet.
+if grep -q '<node ' "$file"; then force=; else force=--force; fi
+cluster stonith level add 1 bob fence_bob $force
+cluster stonith level add 1 alice fence_alice $force
 
 # Level 2. Forced, because "watchdog" is not a resource.
 cluster stonith level add 2 bob watchdog --force

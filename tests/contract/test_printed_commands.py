@@ -100,6 +100,14 @@ def test_example_keeps_what_the_cluster_has_changed_meanwhile(machine, kopano):
     assert cib.property_values(configuration(machine), "generation") == {"7"}
 
 
+def test_levels_need_the_right_node_names_except_in_a_draft_without_nodes(machine, kopano):
+    script = (EXAMPLES / "fencing/topology.pcs.sh").read_text()
+    result, changes = run_example(machine, kopano.replace('uname="bob"', 'uname="carol"'), script)
+    assert result.returncode != 0 and "Node 'bob'" in result.stderr and changes == 0
+    draft = re.sub(r"(?s)<nodes>.*</nodes>", "<nodes/>", kopano)
+    assert "fencing-level" in load(machine, "pcs", "fencing/topology", over=draft).cib
+
+
 # The manual
 
 
