@@ -116,6 +116,7 @@ mount {kopano_device} /var/lib/kopano
 mounted="/var/lib/kopano"
 install -d -m 0750 -o {owner} -g {owner} /var/lib/kopano
 install -d -m 0750 -o {owner} -g {owner} /var/lib/kopano/attachments
+mkdir -p /var/lib/mysql
 mount {mysql_device} /var/lib/mysql
 mounted="$mounted /var/lib/mysql"
 if [ ! -d /var/lib/mysql/kopano ]; then

@@ -65,6 +65,11 @@ def test_kopano_and_mariadb_use_the_same_address() -> None:
     assert value("mariadb.cnf", "bind-address") == database
 
 
+def test_mariadb_uses_the_disk_that_the_cluster_mounts() -> None:
+    texts = [text for text in map(code, CLUSTERS) if " mysql_fs ocf:heartbeat:Filesystem" in text]
+    assert texts and all(f" directory={value('mariadb.cnf', 'datadir')} " in text for text in texts)
+
+
 def test_kopano_clients_use_the_floating_address() -> None:
     kopano = address("kopano_ip")
     assert value("server.cfg", "server_listen").split() == [f"{kopano}:236", "127.0.0.1:236"]

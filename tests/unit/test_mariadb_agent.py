@@ -11,12 +11,14 @@ from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 from hangs import set_cluster_status
 from kopano_node import mysql_banner, mysql_refusal
+from mariadb_programs import set_default_directory
 
 from mailha.agent import run
 from mailha.products.mariadb import agent as mariadb
 from mailha.services import data, release, updating
 
 SOCKET = "/run/mysqld/mysqld.sock"
+NO_DISKS = b'<configuration><nodes><node id="1" uname="alice"/></nodes></configuration>'
 TIMEOUTS = {"start": 900, "stop": 300, "monitor": 100}
 
 
@@ -38,7 +40,9 @@ class Node:
         self.parameters = {}
         self.machine.children.answer(["my_print_defaults"])
         self.machine.children.answer(["mariadbd"], code=127)
+        set_default_directory(self.machine)
         set_cluster_status(self.machine)
+        self.machine.children.answer(["/usr/sbin/cibadmin"], stdout=NO_DISKS)
 
     def call(self, action, interval=0):
         """Return exit code and reason."""
@@ -266,6 +270,7 @@ def test_read_only_run_causes_no_restart(started):
 
 def answer_settings(node, **settings):
     """Make the server report these settings."""
+    settings.setdefault("datadir", "/var/lib/mysql/")
     text = "".join(f"{name}\t{value}\n" for name, value in settings.items())
     node.machine.children.answer(["mysql"], stdout=text.encode())
 

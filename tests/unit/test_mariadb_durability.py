@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 from fake_machine import FakeMachine
+from mariadb_programs import set_default_directory
 
 from mailha.common import errors
 from mailha.products.mariadb import durability
@@ -16,6 +17,7 @@ CONF = "/etc/mysql/mariadb.conf.d"
 def node(settings, **files):
     """Return a machine with Debian's files, and these settings in the last one."""
     machine = FakeMachine()
+    set_default_directory(machine)
     machine.files.put("/usr/bin/mariadb", b"")
     machine.files.put("/etc/mysql/my.cnf", f"[client-server]\n!includedir {CONF}/\n".encode())
     machine.files.put(f"{CONF}/50-server.cnf", b"[mysqld]\ninnodb_flush_log_at_trx_commit = 1\n")
@@ -32,6 +34,7 @@ def node(settings, **files):
 def mysql_node(settings):
     """Return a machine whose programs answer as those of MySQL 8.0.33 do."""
     machine = FakeMachine()
+    set_default_directory(machine, program="mysqld")
     machine.children.answer(["my_print_defaults", "--mysqld"], code=2,
                             stderr=b"my_print_defaults: [ERROR] unknown option '--mysqld'.\n")
     machine.children.answer(["my_print_defaults", "--version"], stdout=b"Ver 8.0.33 for Linux")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from fake_machine import FakeMachine, FakeUnit
+from mariadb_programs import set_default_directory
 
 import mailha
 from mailha.common import errors
@@ -88,6 +89,7 @@ def test_bundled_product_is_not_independent() -> None:
     ("", "/var/lib/mysql"), ("--user=mysql\n--datadir=/srv/db\n", "/srv/db")])
 def test_data_directory_of_mariadb_moves(printed: str, directory: str) -> None:
     node = machine()
+    set_default_directory(node)
     node.children.answer(["my_print_defaults"], stdout=printed.encode())
     assert MARIADB.databases(node) == [directory]
 

@@ -15,6 +15,7 @@ from mailha.cluster import update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
 from mailha.cluster.pacemaker import DEGRADED, HARD_EXIT_CODES, Failure
 from mailha.common.errors import one_line
+from mailha.cluster.disks import filesystems
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster, mail_servers
@@ -303,7 +304,9 @@ def _remedy_for_unguarded(situation: Situation, resource: str, unit: str) -> str
                   if candidate.identifier == resource), "")
     if agent.startswith("ocf:mailha:"):
         return f"mailha guards on {resource}"
-    directory = in_cluster(situation.cib)[resource].directories[0]
+    usual = in_cluster(situation.cib)[resource].directories
+    mounted = [disk.value("directory") for disk in filesystems(situation.cib)]
+    directory = next((path for path in usual if path in mounted), usual[0])
     return (f"add AssertPathIsMountPoint={directory} to the [Unit] section with "
             f"'systemctl edit {shlex.quote(unit)}'")
 

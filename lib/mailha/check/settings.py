@@ -10,6 +10,7 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
+from mailha.products.mariadb.data_directory import WRONG_DIRECTORY
 from mailha.products.product import Product
 from mailha.services.validation import START_FAILS
 
@@ -37,7 +38,8 @@ def find_problems(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Fi
                                                  for danger in settings):
         nodes = [node
                  for node, settings in dangers.items() if [setting, damage, remedy] in settings]
-        kind = catalog.SETTING_PREVENTS_START if damage == START_FAILS else catalog.SETTING
+        is_refused = damage in (START_FAILS, WRONG_DIRECTORY)
+        kind = catalog.SETTING_PREVENTS_START if is_refused else catalog.SETTING
         yield Finding(kind, WARNING, f"{setting} on {' and '.join(nodes)}",
                       f"{damage[:1].upper()}{damage[1:]}.", remedy, nodes[0] if len(nodes) == 1
                       else "")

@@ -33,6 +33,11 @@ space, within the timeout.
 start records MariaDB's release, such as 11.8, in the file .mailha-last-run in the data directory.
 It refuses to start an older release. Without that file, any release may start.
 
+start refuses a local data directory if the cluster mounts a disk for the database: one at
+/var/lib/mysql or /var/lib/mariadb, or one that holds a database. A server that is already running
+there is "degraded". This does not apply to a clone, a replica, Galera, a cluster with several
+servers, or a data directory with the file .mailha-data.
+
 monitor reads the banner on the local socket. A refusal, such as "Too many connections", is
 "degraded" (190), and causes no restart. An unresponsive server is "degraded", and fails after five
 minutes, or after 30 minutes under overload, so that Pacemaker restarts it.

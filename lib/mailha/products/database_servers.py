@@ -27,7 +27,8 @@ _UNIT_DIRECTORIES = (
 
 _SLAPD_DEBIAN, _SLAPD_SUSE = "/etc/default/slapd", "/etc/sysconfig/openldap"
 
-_DATABASE_FILES = ("mysql/user.frm", "mysql.ibd", "PG_VERSION")
+MYSQL_FILES = ("mysql/user.frm", "mysql.ibd")
+_DATABASE_FILES = (*MYSQL_FILES, "PG_VERSION")
 """One of these is in the data directory of MariaDB, MySQL or PostgreSQL."""
 
 

@@ -11,7 +11,8 @@ from mailha.tasks.update import release_checks, release_steps
 
 NEW_UNIT = "php8.4-fpm.service"
 
-run_unchanged("release.test_syntax", "release.modified", "release_dump.save")
+run_unchanged("release.test_syntax", "release.modified")
+run_unchanged("release_dump.save", "release_dump.pin_directory")
 
 
 def offer_next_release(pair):

@@ -20,6 +20,7 @@ They may start a server that no client can reach. Only MariaDB and PostgreSQL ha
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from fnmatch import fnmatch
@@ -28,6 +29,7 @@ from typing import Collection, NamedTuple, Sequence
 
 from mailha.node.machine import Machine
 from mailha.products import database_servers
+from mailha.products.mariadb.durability import NoDefault, default_datadir
 
 
 class Dump(NamedTuple):
@@ -143,10 +145,16 @@ def load_variables(machine: Machine, kind: Dump, name: str, file: str) -> list[s
     """Return the environment for a stopped server, as NAME=VALUE. file: the path of the dump.
 
     $origin is the directory of the server that was dumped, or "" if the backup does not say.
+    $default is the directory that MariaDB uses if no file names one, or "" if that is unknown.
     """
     command = database_servers.configured_command(machine, f"{name}.service")
     origin = Machine().files.text(origin_file(file)).rstrip("\n")
+    default = ""
+    if kind.name == "mariadb":
+        with contextlib.suppress(NoDefault):
+            default = default_datadir(machine)
     return [
+        f"default={default}",
         f"name={name}",
         f"instance={name.partition('@')[2]}",
         f"options={_options(kind, command)}",

@@ -50,7 +50,7 @@ path_setting() {
 locate() {
     find_server
     settings="$($server --print-defaults) $places"
-    path_setting datadir | grep . || echo /var/lib/mysql
+    path_setting datadir | grep . || printf '%s\n' "${default:?no file sets datadir}"
     path_setting innodb.log.group.home.dir
     path_setting innodb.data.home.dir
     path_setting innodb.undo.directory

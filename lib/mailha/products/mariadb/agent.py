@@ -20,7 +20,7 @@ from mailha.common import errors
 from mailha.node.cgroups import default_path
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
-from mailha.products.mariadb import database, durability, release
+from mailha.products.mariadb import data_directory, database, durability, release
 from mailha.products.mariadb.database import DatabaseAddress
 from mailha.products.mariadb.durability import Danger
 from mailha.services import (data, disk_hang, guards, health, managers, records, renames, silence,
@@ -81,6 +81,8 @@ def _start(call: Call, machine: Machine) -> None:
         if unit.load in ("masked", "not-found"):
             raise errors.NotInstalled(f"the unit {name} is {unit.load} on this node",
                                       remedy="install MariaDB, or correct the 'unit' parameter")
+        if call.in_cluster:
+            _require_cluster_disk(call, machine)
         _unresponsive_timer(call, machine).reset()
         FaultTimer(call, machine, SETTINGS_DIRECTORY, call.resource).reset()
         # Use the unit's real name instead of an alias. The drop-in that keeps the unit from
@@ -106,6 +108,19 @@ def _start(call: Call, machine: Machine) -> None:
             raise
     finally:
         lock.release()
+
+
+def _require_cluster_disk(call: Call, machine: Machine) -> None:
+    """Raise an error if the server would evidently miss its disk. Any doubt permits the start."""
+    timeout = min(durability.TIMEOUT, call.time_left() / 8)
+    try:
+        settings = durability.read_configured_settings(machine, timeout)
+        refusal = data_directory.find_refusal(machine, cib.read(machine, timeout), settings)
+    except errors.Failed as error:
+        call.log.warning(f"cannot check that the data are on a disk of the cluster: {error.reason}")
+        return
+    if refusal:
+        raise refusal
 
 
 def _full_disk(call: Call, machine: Machine) -> errors.Degraded | None:
@@ -245,10 +260,13 @@ def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
     try:
         # Passing "/" accepts every directory, so this finds dangerous values without the CIB.
         dangers = durability.find_dangers(machine, settings, ["/"])
-        if not dangers and durability.outside_directories(machine, settings):
-            shared = durability.cluster_directories(machine,
-                                                    cib.read(machine, call.time_left() / 4))
+        if not dangers:
+            running = cib.read(machine, min(durability.TIMEOUT, call.time_left() / 4))
+            shared = durability.cluster_directories(machine, running)
             dangers = durability.find_dangers(machine, settings, shared)
+            local = data_directory.find_danger(machine, running, settings)
+            if local and local.damage == data_directory.WRONG_DIRECTORY:
+                dangers.insert(0, local)
     except errors.MailhaError as error:
         call.log.info(f"cannot check all settings of MariaDB: {error}")
     if not dangers:
@@ -313,6 +331,11 @@ space, within the timeout.
 
 start records MariaDB's release, such as 11.8, in the file .mailha-last-run in the data directory.
 It refuses to start an older release. Without that file, any release may start.
+
+start refuses a local data directory if the cluster mounts a disk for the database: one at
+/var/lib/mysql or /var/lib/mariadb, or one that holds a database. A server that is already running
+there is "degraded". This does not apply to a clone, a replica, Galera, a cluster with several
+servers, or a data directory with the file {data.MARKER}.
 
 monitor reads the banner on the local socket. A refusal, such as "Too many connections", is
 "degraded" (190), and causes no restart. An unresponsive server is "degraded", and fails after five

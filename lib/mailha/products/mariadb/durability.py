@@ -23,8 +23,10 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.services import contents
 
-DEFAULT_DATADIR = "/var/lib/mysql"
-"""The default of datadir."""
+SERVER_PROGRAMS = ("mariadbd", "mysqld", "/usr/libexec/mysqld")
+
+AS_NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
+"""Even for --help, the server creates a test file in its data directory, if it may."""
 
 DIRECTORY_SETTINGS = {"log_bin": "the binary log", "innodb_log_group_home_dir": "the redo log",
                       "innodb_undo_directory": "the undo log",
@@ -78,6 +80,10 @@ TIMEOUT = 10.0
 """Timeout for a program that prints settings, in seconds. It normally takes less than 0.1 s."""
 
 
+class NoDefault(errors.Failed):
+    """The server is missing, or has not printed its data directory."""
+
+
 class Danger(NamedTuple):
     """A dangerous setting: its text with file and line, the damage it can do, and the remedy."""
 
@@ -88,11 +94,34 @@ class Danger(NamedTuple):
 
 # Reading the settings. They are keyed by name; log_bin is the path of the binary log, or OFF.
 
-def read_configured_settings(machine: Machine, timeout: float = TIMEOUT) -> dict[str, str]:
-    """Return the settings with which the server would start. Raises errors.Failed."""
+def default_datadir(machine: Machine, timeout: float = TIMEOUT) -> str:
+    """Return the directory that is compiled into the installed server. Raises errors.Failed."""
+    prefix = AS_NOBODY if os.geteuid() == 0 else ("env",)
+    for program in SERVER_PROGRAMS:
+        output = machine.children.run([*prefix, program, "--no-defaults", "--verbose", "--help"],
+                                      timeout=timeout, accept=range(256)).stdout
+        if match := re.search(rb"(?m)^datadir +(/.*)", output):
+            return os.path.normpath(os.fsdecode(match[1]))
+    raise NoDefault("no file sets datadir, and 'mariadbd --verbose --help' shows no default",
+                    remedy="write 'datadir = DIRECTORY' in the [mysqld] section")
+
+
+def read_configured_settings(machine: Machine, timeout: float = TIMEOUT, *,
+                             default_directory: str | None = None) -> dict[str, str]:
+    """Return the settings with which the server would start. Raises errors.Failed.
+
+    default_directory: the datadir if no file sets one; None for default_datadir().
+    """
+    def with_datadir(settings: dict[str, str]) -> dict[str, str]:
+        if "datadir" in settings:
+            return settings
+        if default_directory is not None:
+            return {**settings, "datadir": default_directory}
+        return {**settings, "datadir": default_datadir(machine, timeout)}
+
     try:
         # Unlike MySQL, MariaDB does not sync the binary log by default.
-        return {"sync_binlog": "0", **_print_defaults(machine, ["--mysqld"], timeout)}
+        return with_datadir({"sync_binlog": "0", **_print_defaults(machine, ["--mysqld"], timeout)})
     except ChildFailed as error:
         if b"unknown option" not in error.stderr:
             raise
@@ -103,7 +132,7 @@ def read_configured_settings(machine: Machine, timeout: float = TIMEOUT) -> dict
     if release:
         groups.append(f"mysqld-{release[1]}")
         settings["log_bin"] = "binlog"
-    settings.update(_print_defaults(machine, groups, timeout))
+    settings = with_datadir({**settings, **_print_defaults(machine, groups, timeout)})
     if _normalize(settings.get("persisted_globals_load", "ON")) != "off":
         settings.update(_read_persisted(machine, settings, timeout))
     return settings
@@ -125,7 +154,7 @@ def _print_defaults(machine: Machine, arguments: Sequence[str], timeout: float) 
 def _read_persisted(machine: Machine, settings: Mapping[str, str],
                     timeout: float) -> dict[str, str]:
     """Return the settings of SET PERSIST. The standby has none. Raises errors.Failed."""
-    path, persisted = os.path.join(settings.get("datadir", DEFAULT_DATADIR), PERSISTED), {}
+    path, persisted = os.path.join(settings["datadir"], PERSISTED), {}
 
     def read() -> bytes:
         return machine.files.read(path) if machine.files.exists(path) else b""
@@ -156,7 +185,7 @@ def query_running_settings(machine: Machine, socket: str, timeout: float) -> dic
             timeout=timeout / len(logins), accept=range(256))
         lines = result.stdout.decode("utf-8", "replace").splitlines()
         settings = dict(line.split("\t", 1) for line in lines if "\t" in line)
-        if result.code == 0 and settings:
+        if result.code == 0 and "datadir" in settings:
             if settings.get("log_bin") == "ON":
                 settings["log_bin"] = settings.get("log_bin_basename", "")
             return settings
@@ -180,7 +209,7 @@ def find_dangers(machine: Machine, settings: Mapping[str, str],
 
     shared: the directories that fail over with the data. They need not be mounted here.
     """
-    data_directory = settings.get("datadir", DEFAULT_DATADIR).rstrip("/")
+    data_directory = settings["datadir"].rstrip("/")
     dangers = []
     for name, path in _paths(settings):
         if not _is_in(machine, path, [data_directory, *shared]):
@@ -230,7 +259,7 @@ def outside_directories(machine: Machine, settings: Mapping[str, str]) -> list[s
     directories = [os.path.dirname(path) if name in BINARY_LOG_FILES else path.rstrip("/")
                    for name, path in _paths(settings)]
     return [directory for directory in dict.fromkeys(directories)
-            if not _is_in(machine, directory, [settings.get("datadir", DEFAULT_DATADIR)])]
+            if not _is_in(machine, directory, [settings["datadir"]])]
 
 
 def tables_elsewhere(machine: Machine, data_directory: str) -> list[str]:

@@ -12,7 +12,7 @@ from mailha.node import paths
 from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.products.mariadb import database, durability, release
+from mailha.products.mariadb import data_directory, database, durability, release
 from mailha.products.mariadb.agent import AGENT, SERVICE
 from mailha.products.mariadb.durability import Danger
 from mailha.products.product import ManagedResource, Product
@@ -50,17 +50,17 @@ class MariadbProduct(Product):
         with contextlib.suppress(errors.Failed):
             socket = configured.get("socket") or database.default_socket(machine)
             running = durability.query_running_settings(machine, socket, QUERY_TIMEOUT)
-        configured.setdefault("datadir", running.get("datadir", durability.DEFAULT_DATADIR))
+            configured = durability.read_configured_settings(
+                machine, default_directory=running["datadir"])
         directories = self._directories(machine, configured) + self._directories(machine, running)
         return list(dict.fromkeys(directories))
 
     def _directories(self, machine: Machine, settings: Mapping[str, str]) -> list[str]:
         """Return the result of databases() for one set of settings, without symbolic links."""
-        named = [settings.get("datadir", durability.DEFAULT_DATADIR),
-                 *durability.outside_directories(machine, settings)]
+        named = [settings["datadir"], *durability.outside_directories(machine, settings)]
         locations = paths.locate_each(machine, named, durability.TIMEOUT)
-        data_directory, *outside = (locations[path].path for path in named)
-        directories = [data_directory]
+        main, *outside = (locations[path].path for path in named)
+        directories = [main]
         if outside:
             # Take only directories that the database owns: /var/log/mysql, but not /var/log.
             output = machine.children.run(
@@ -81,20 +81,24 @@ class MariadbProduct(Product):
         try:
             settings = durability.read_configured_settings(machine)
         except errors.Failed as error:
-            if isinstance(error, ChildMissing) and not any(map(machine.files.exists, SERVERS)):
+            is_missing = isinstance(error, (ChildMissing, durability.NoDefault))
+            if is_missing and not any(map(machine.files.exists, SERVERS)):
                 return []
             return [Danger(f"settings that cannot be read ({error.reason})",
                            "a setting that loses acknowledged mail would not be noticed",
                            durability.unreadable_error(error).remedy)]
-        # Without a cluster it is not known yet which directories will fail over, so pass "/" to
-        # accept all of them.
-        return durability.find_dangers(machine, settings,
-                                       durability.cluster_directories(machine, cib) if cib
-                                       else ["/"])
+        if cib is None:
+            # It is not known yet which directories will fail over, so accept all of them.
+            return durability.find_dangers(machine, settings, ["/"])
+        dangers = durability.find_dangers(machine, settings,
+                                          durability.cluster_directories(machine, cib))
+        if danger := data_directory.find_at_start(machine, cib, settings):
+            dangers.insert(0, danger)
+        return dangers
 
 
 PRODUCT = MariadbProduct(
     name="MariaDB", agent=AGENT, services={SERVICE.name: SERVICE},
     units=(SERVICE.unit, "mysql.service", "mysqld.service"), users=("mysql",),
-    files=("/etc/mysql/mariadb.conf.d/*.cnf",), directories=(durability.DEFAULT_DATADIR,),
+    files=("/etc/mysql/mariadb.conf.d/*.cnf",), directories=data_directory.USUAL,
     resource="mysqld", package="mariadb-server", version_service=SERVICE.name, has_mailboxes=False)

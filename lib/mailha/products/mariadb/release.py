@@ -24,7 +24,7 @@ REFUSES_CRASHED_DATA = "Upgrade after a crash is not supported"
 
 def data_directory(machine: Machine) -> str:
     """Return the directory of the data and of the record. Raises errors.Failed."""
-    return durability.read_configured_settings(machine).get("datadir", durability.DEFAULT_DATADIR)
+    return durability.read_configured_settings(machine)["datadir"]
 
 
 def check_and_record(call: Call, machine: Machine) -> release.Record | None:

@@ -16,6 +16,7 @@ from typing import Iterator
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.products import programs
+from mailha.products.mariadb import data_directory
 from mailha.products.postfix import integrity
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services import contents
@@ -229,6 +230,8 @@ class MachineRestore(Restore):
         warnings += sudo_rules.install(machine, saved.sudo_rules)
         if node.exists(programs.TRUSTED_TABLE):  # any host with a node's old address could relay
             node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
+        with contextlib.suppress(errors.Failed):  # the load or the start reports such settings
+            data_directory.pin(machine, [place.path for place in self.record.places])
         if node.has_program("locale-gen"):  # a database may need one of the site's locales
             node.attempt(["locale-gen"], timeout=configuration.SCAN_TIMEOUT)
         for name, rules in saved.facts.firewalls.items():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The dump of MariaDB from before a new release."""
+"""What MariaDB needs before a new release: a dump, and a setting for its directory."""
 
 from __future__ import annotations
 
@@ -13,13 +13,21 @@ from mailha.pair.calls import remote
 from mailha.pair.node import local
 from mailha.products import database_servers
 from mailha.products.dumps import client_command, kind_of, origin_file
+from mailha.products.mariadb import data_directory
 from mailha.products.mariadb.agent import SERVICE
+from mailha.services import contents
 from mailha.site.backup import dumping
 from mailha.site.backup.layout import DatabaseDump
 from mailha.steps import apt
 
 DIRECTORY = "/var/backups/mailha/before-release"
 FILE = f"{DIRECTORY}/mariadb.sql"
+
+
+@remote("release_dump.pin_directory")
+def pin_directory(machine: Machine) -> None:
+    """Keep a new package from choosing another data directory. Raises errors.Failed."""
+    data_directory.pin(machine, contents.directories(machine))
 
 
 @remote("release_dump.save")

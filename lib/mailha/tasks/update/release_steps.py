@@ -103,6 +103,16 @@ class WaitForResync(drbd.WaitForCopy):
     title = "wait until both copies of DRBD are up to date"
 
 
+class PinDataDirectory(ReleaseStep):
+    """Set datadir, if no file does. config-sync copies the file to the standby."""
+
+    title = "name MariaDB's data directory in its settings on {second}"
+
+    def apply(self) -> None:
+        """Write the file."""
+        self._second.node.call(release_dump.pin_directory, timeout=TIMEOUT)
+
+
 class DumpMariadb(ReleaseStep):
     """Save MariaDB's data in a form that the old release can read."""
 
