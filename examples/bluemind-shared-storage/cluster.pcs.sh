@@ -67,8 +67,9 @@ bind cyrus_lib lib/cyrus
 bind postgresql lib/postgresql
 bind backups backups/bluemind
 bind queues cache/bm-core
-cluster resource create --no-default-ops bluemind_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.100 cidr_netmask=24 nic=eth0 \
+# --force: before resource-agents 4.17, pcs does not know check_link_status.
+cluster resource create --force --no-default-ops bluemind_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.100 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops cyrus_storage ocf:mailha:cyrus-storage \

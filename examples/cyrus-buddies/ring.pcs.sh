@@ -64,8 +64,9 @@ cluster resource create --no-default-ops server1_storage ocf:mailha:cyrus-storag
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
-cluster resource create --no-default-ops server1_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.111 cidr_netmask=24 nic=eth0 \
+# --force: before resource-agents 4.17, pcs does not know check_link_status.
+cluster resource create --force --no-default-ops server1_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.111 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops server1_cyrus ocf:mailha:cyrus \
@@ -92,8 +93,8 @@ cluster resource create --no-default-ops server2_storage ocf:mailha:cyrus-storag
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
-cluster resource create --no-default-ops server2_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.112 cidr_netmask=24 nic=eth0 \
+cluster resource create --force --no-default-ops server2_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.112 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops server2_cyrus ocf:mailha:cyrus \
@@ -120,8 +121,8 @@ cluster resource create --no-default-ops server3_storage ocf:mailha:cyrus-storag
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
-cluster resource create --no-default-ops server3_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.113 cidr_netmask=24 nic=eth0 \
+cluster resource create --force --no-default-ops server3_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.113 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops server3_cyrus ocf:mailha:cyrus \
@@ -148,8 +149,8 @@ cluster resource create --no-default-ops server4_storage ocf:mailha:cyrus-storag
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
-cluster resource create --no-default-ops server4_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.114 cidr_netmask=24 nic=eth0 \
+cluster resource create --force --no-default-ops server4_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.114 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops server4_cyrus ocf:mailha:cyrus \

@@ -56,8 +56,9 @@ cluster resource create --no-default-ops cyrus_storage ocf:mailha:cyrus-storage 
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=30s \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10
-cluster resource create --no-default-ops cyrus_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.100 cidr_netmask=24 nic=eth0 \
+# --force: before resource-agents 4.17, pcs does not know check_link_status.
+cluster resource create --force --no-default-ops cyrus_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.100 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops cyrus_imapd ocf:mailha:cyrus \

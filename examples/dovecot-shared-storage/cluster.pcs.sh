@@ -49,8 +49,9 @@ cluster resource create --no-default-ops dovecot_var_vmail ocf:heartbeat:Filesys
     device=/srv/dovecot/var/vmail directory=/var/vmail fstype=none options=bind \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
        monitor interval=300s timeout=40s
-cluster resource create --no-default-ops dovecot_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.100 cidr_netmask=24 nic=eth0 \
+# --force: before resource-agents 4.17, pcs does not know check_link_status.
+cluster resource create --force --no-default-ops dovecot_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.100 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops dovecot_imapd ocf:mailha:dovecot \

@@ -53,8 +53,9 @@ cluster resource create --no-default-ops mysql_fs ocf:heartbeat:Filesystem \
     device=/dev/drbd0 directory=/var/lib/mysql fstype=ext4 options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
        monitor interval=20s timeout=40s
-cluster resource create --no-default-ops mysql_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.101 cidr_netmask=24 nic=eth0 \
+# --force: before resource-agents 4.17, pcs does not know check_link_status.
+cluster resource create --force --no-default-ops mysql_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.101 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops mysqld ocf:mailha:mariadb \
@@ -84,8 +85,8 @@ cluster resource create --no-default-ops kopano_fs ocf:heartbeat:Filesystem \
     device=/dev/drbd1 directory=/var/lib/kopano fstype=ext4 options=noatime \
     op start interval=0s timeout=60s stop interval=0s timeout=60s \
        monitor interval=20s timeout=40s
-cluster resource create --no-default-ops kopano_ip ocf:heartbeat:IPaddr2 \
-    ip=203.0.113.100 cidr_netmask=24 nic=eth0 \
+cluster resource create --force --no-default-ops kopano_ip ocf:heartbeat:IPaddr2 \
+    ip=203.0.113.100 cidr_netmask=24 nic=eth0 check_link_status=false \
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops kopano_services ocf:mailha:kopano \

@@ -185,12 +185,16 @@ def _graph(dot: str) -> Tuple[Edges, List[str]]:
 
 
 def _primitive(item: ElementTree.Element) -> Tuple[object, ...]:
-    operations = {(operation.get("name"), operation.get("interval"), operation.get("timeout"),
-                   operation.get("on-fail"), _role(operation, "role"),
-                   tuple(sorted(_values(operation, "instance_attributes").items())))
-                  for operation in item.iter("op")}
+    of_resource, operations = _values(item, "instance_attributes"), set()
+    for operation in item.iter("op"):
+        own = _values(operation, "instance_attributes")
+        if "check_link_status" in own:      # crmsh accepts it only there for an older agent
+            of_resource["check_link_status"] = own.pop("check_link_status")
+        operations.add((operation.get("name"), operation.get("interval"), operation.get("timeout"),
+                        operation.get("on-fail"), _role(operation, "role"),
+                        tuple(sorted(own.items()))))
     return (item.get("class"), item.get("provider"), item.get("type"),
-            _values(item, "instance_attributes"), _values(item, "meta_attributes"), operations)
+            of_resource, _values(item, "meta_attributes"), operations)
 
 
 def _rule(location: ElementTree.Element) -> Tuple[object, ...]:

@@ -20,6 +20,7 @@ import pytest
 import clusterplan
 from clusterplan import LIMIT
 from mailha.check.groups import colocation_command, order_commands
+from mailha.check.link_check import exposed_addresses
 from mailha.cluster.cib import NEW_NAMES, parse
 from mailha.cluster.disks import filesystems
 from twonode import image
@@ -117,6 +118,7 @@ SMALL_TALK = re.compile(
     r"|unknown attribute 'critical'"                                 # crmsh before 4.5
     r"|Meta attributes of [a-z /]+ are not validated"                # pcs 0.12.3, for any of them
     r"|^Configuration may need attention$"                           # follows each other warning
+    r"|invalid resource option 'check_link_status'"                  # resource-agents before 4.17
     r"|'(start|stop|monitor)' is not a valid operation name"         # for an unknown agent
     r"|Removing (Constraint - |references:|dependant elements?:)|Deleting Resource - ")
 
@@ -282,6 +284,7 @@ def ready(cib: str) -> str:
 def test_crm_loads_example_without_warnings(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     assert complaints(loaded.by("crm", example), example) == []
+    assert exposed_addresses(parse(loaded[example].encode())) == []
     clusterplan.write(machine, "/verify.xml", loaded[example])
     result = machine.run(["crm_verify", "-V", "--xml-file", "/verify.xml"], timeout=LIMIT)
     output = (result.stdout + result.stderr).splitlines()

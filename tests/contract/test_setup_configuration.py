@@ -26,7 +26,7 @@ from mailha.services.contents import Contents
 from mailha.site import addresses, model, render, service
 from mailha.site.backup import layout
 from mailha.site.patch import SCHEMAS, Patch, validate
-from mailha.steps import drbd
+from mailha.steps import drbd, link_check
 from mailha.steps.corosync import CommonNetwork, NetworkCard
 from test_examples import (OF_OLD, load, machine_with_examples, ready, require_clients_in_order,
                            running)
@@ -332,6 +332,33 @@ def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
         **site.address.resource.parameters, "ip": "203.0.113.7"}
     touched = {change.split()[0] for change in clusterplan.plan(machine, cib).changed()}
     assert {site.address.name} <= touched <= started_after(before, site.address.name)
+
+
+def without(cib, path):
+    """Return a CIB without the elements that a path selects."""
+    root = ElementTree.fromstring(cib)
+    for parent in root.findall(f".//{path}/.."):
+        for element in parent.findall(path):
+            parent.remove(element)
+    return ElementTree.tostring(root, encoding="unicode")
+
+
+@pytest.mark.weekly
+@pytest.mark.each_debian
+@DISKS
+def test_link_check_is_switched_off_without_a_restart(machine, mirror):
+    def changed(expiry):
+        patch = Patch(old=OF_OLD)
+        link_check.add_change(patch, cib_model.parse(cib.encode()), expiry)
+        return patched(machine, cib, patch)
+
+    new_pair = loaded(machine, "dovecot", mirror)
+    cib = running(machine, without(new_pair, "nvpair[@name='check_link_status']"))
+    assert "dovecot_imapd stop" in clusterplan.plan(machine, changed("2020-01-01")).changed()
+    held = changed("2100-01-01T00:00:00Z")
+    assert clusterplan.plan(machine, held).changed() == set()
+    probing = clusterplan.plan(machine, without(held, "lrm_resource[@id='dovecot_ip']"))
+    assert probing.changed() == set() and probing.all_placed("monitor", "dovecot_ip")
 
 
 @pytest.mark.weekly

@@ -105,6 +105,8 @@ ON_TESTING = (
     "tests/contract/test_printed_commands.py",
     "tests/contract/test_man_pages.py",
     "tests/contract/test_sudo_rs.py",
+    "tests/contract/test_mariadb_default.py",
+    "tests/lab/test_switch_restart.py",
 )
 """The files of `testing`. They run whole, on Debian testing."""
 

@@ -88,7 +88,8 @@ def test_setup_proves_the_command_for_both_nodes():
     assert pair.provider.node == "alice" and pair.alice.read(SENT_AWAY) is None
     with pair.nodes() as (alice, _):
         site = model.read(alice)
-    assert site.address.resource.parameters == {"ip": PUBLIC, "cidr_netmask": "32", "nic": "eth0"}
+    expected = {"ip": PUBLIC, "cidr_netmask": "32", "nic": "eth0", "check_link_status": "false"}
+    assert site.address.resource.parameters == expected
     assert site.address_command.parameters["outside_test"] == "true"
     assert pair.run(SETUP).code == 0, "the same answers are no change"
 

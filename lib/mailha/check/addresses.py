@@ -7,7 +7,7 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import Iterator
 
-from mailha.check import maintenance
+from mailha.check import link_check, maintenance
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
 from mailha.check.nodes import active_nodes
@@ -64,6 +64,8 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield findings about the floating addresses."""
     yield from _duplicates(situation)
     yield from _on_wrong_node(situation)
+    yield from link_check.find_problems(situation.cib, {
+        node: facts.link_check for node, facts in situation.facts.items()})
     for reason in situation.arp_errors[:1]:
         yield Finding(
             catalog.ADDRESS_UNKNOWN, NOTE,

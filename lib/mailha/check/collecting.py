@@ -11,8 +11,8 @@ from itertools import chain
 from typing import Callable, Iterable
 
 from mailha.check import (certificates, clients, companions, config_sync, disk_access, firewalld,
-                          hidden_mail, local_mail, logins, mailboxes, next_start, orphans, ports,
-                          sbd, selinux, settings, site, system, watch_settings)
+                          hidden_mail, link_check, local_mail, logins, mailboxes, next_start,
+                          orphans, ports, sbd, selinux, settings, site, system, watch_settings)
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
                                UnitFacts, local_disks, shared_disks)
@@ -93,6 +93,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                   lambda: _add_old_addresses(machine, cluster, facts),
                   lambda: _add_boot_addresses(machine, cluster, facts),
                   lambda: _add_system(machine, cluster, facts),
+                  lambda: _add_link_check(machine, facts),
                   lambda: _add_sources(machine, cluster, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, cluster, products, facts.unknown))]
@@ -307,6 +308,10 @@ def _add_boot_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 def _add_system(machine: Machine, cib: Cib, facts: Facts) -> None:
     facts.system = system.collect(machine, list(floating_addresses(cib)))
+
+
+def _add_link_check(machine: Machine, facts: Facts) -> None:
+    facts.link_check = link_check.collect(machine)
 
 
 def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:

@@ -149,6 +149,7 @@ class Facts:
     sync, outdated: see mailha.check.config_sync.
     fence_secrets: for each fencing device, why Pacemaker cannot load its secrets here.
     orphans: see mailha.check.orphans.
+    link_check: see mailha.check.link_check.
     unknown: the checks that could not be done.
     """
 
@@ -200,6 +201,7 @@ class Facts:
     last_run: dict[str, str] = field(default_factory=dict)
     fence_secrets: dict[str, str] = field(default_factory=dict)
     orphans: dict[str, list[str]] = field(default_factory=dict)
+    link_check: str = ""
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:

@@ -14,6 +14,9 @@ from mailha.products.product import Primitive
 
 _IPADDR2 = "ocf:heartbeat:IPaddr2"
 
+LINK_CHECK = "check_link_status"
+"""A parameter of IPaddr2 that must be false; see mailha.check.link_check. Old agents ignore it."""
+
 
 class AddressKind(NamedTuple):
     """How mailha treats the addresses of one agent.
@@ -92,7 +95,7 @@ def additional_name(main: FloatingAddress, ip: str, *, is_counterpart: bool) -> 
 
 
 def _new_resource(name: str, ip: str, prefix: int, card: str) -> Primitive:
-    parameters = {"cidr_netmask": str(prefix), "ip": ip}
+    parameters = {"cidr_netmask": str(prefix), "ip": ip, LINK_CHECK: "false"}
     if card:
         parameters["nic"] = card
     operations = ["start timeout=20s", "stop timeout=20s", "monitor interval=10s timeout=20s"]

@@ -60,6 +60,11 @@ def in_one_hour(machine, command):
     return time.strftime("%FT%TZ", time.gmtime(machine.clock.wall() + 3600))
 
 
+@program("date", "-u", "-d", "5 minutes")
+def in_five_minutes(machine, command):
+    return time.strftime("%FT%TZ", time.gmtime(machine.clock.wall() + 300))
+
+
 @program("mailha", "guards", "on")
 def guard_units(machine, command):
     return bool(machine.pair.cluster.members(command.arguments[-1]))

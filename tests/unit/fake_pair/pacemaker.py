@@ -112,6 +112,7 @@ class FakeCluster:
         unexpired = f"rule/date_expression[translate(@end, '-: TZ', '') > {now}]"
         everywhere = f"{unexpired} or rule/expression[@operation='defined']"
         banned = self.cib.xpath(f"//rsc_location[{everywhere}]//resource_ref/@id")
+        is_unmanaged = self.cib.xpath(f"//rsc_defaults/*[{unexpired}]/nvpair[@name='is-managed']")
         self.active = ""
         for resource in cib.all_resources(self.configuration()):
             name = resource.identifier
@@ -126,6 +127,8 @@ class FakeCluster:
                 wanted[name, chosen] = resource
                 self.active = chosen
         for key in reversed(list(self.running)):
+            if is_unmanaged and key[1] in self.online:
+                continue
             if key not in wanted or wanted[key].parameters() != self.running[key][1].parameters():
                 self._notify("stop", key[1], self.running.pop(key)[1])
         for key, resource in wanted.items():
@@ -137,6 +140,12 @@ class FakeCluster:
                 return
             self.running[key] = (self._pair.clock.wall(), resource)
             self._notify("start", key[1], resource)
+
+    def probe(self, name):
+        """Record the present parameters as those with which a resource is running."""
+        for key, (since, _) in list(self.running.items()):
+            if key[0] == name:
+                self.running[key] = (since, cib.find(self.configuration(), name))
 
     def _choose(self, usable):
         barred = {node for _, node in self.failures}

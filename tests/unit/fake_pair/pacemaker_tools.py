@@ -185,6 +185,8 @@ def crm_resource(cluster, machine, command):
     elif command.has("--clear"):
         _remove(cluster.cib.findall(f".//rsc_location[@id='cli-prefer-{name}']"))
     elif command.has("--cleanup", "--refresh"):
+        if command.has("--refresh"):
+            cluster.probe(name)
         for resource, place in list(cluster.failures):
             if node in ("", place) and (not name or resource in cluster.members(name)):
                 del cluster.failures[resource, place]

@@ -12,7 +12,7 @@ from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.services.contents import PARTS
 from mailha.site.model import Pair
-from mailha.steps import cluster, config_sync, corosync, local_mail, units, users
+from mailha.steps import cluster, config_sync, corosync, link_check, local_mail, units, users
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps.clients import AddClientResources
 from mailha.tasks.setup.steps.private_data import CloseParents
@@ -81,6 +81,7 @@ REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
     catalog.SITE_READABLE: lambda pair, node: [CloseParents(pair)],
     catalog.CLIENTS: lambda pair, node: [AddClientResources(pair)],
     catalog.STOP_ORDER: lambda pair, node: [StopMtaFirst(pair.active)],
+    catalog.LINK_CHECK: lambda pair, node: [link_check.IgnoreCarrier(pair.active)],
 }
 """The steps for each other finding, in their order. They get the node that the finding names."""
 

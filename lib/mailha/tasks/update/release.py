@@ -11,6 +11,7 @@ import argparse
 import contextlib
 from typing import Collection, Iterator
 
+from mailha.check import link_check
 from mailha.cluster.update_labels import KNOWN_USERS, RELEASE_COMMAND, RELEASE_MANUAL
 from mailha.common import errors
 from mailha.console.terminal import Terminal
@@ -18,6 +19,7 @@ from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.node import Node, local
+from mailha.steps.link_check import IgnoreCarrier
 from mailha.steps.placement import MailPlacement
 from mailha.steps.roles import SetService
 from mailha.steps.step import Step
@@ -120,6 +122,11 @@ def _steps(machine: Machine, planned: ReleasePlan, ignored: Collection[str]) -> 
     if planned.stage == STANDBY:
         for member in (first, second):
             yield installing.Download(member.node, member.offer.pending, is_full=True)
+        checks_link = link_check.is_pending(planned.view.situation.cib)
+        if checks_link and catalog.LINK_CHECK.name not in ignored:
+            yield IgnoreCarrier(second.node)
+        if planned.site.database and not steps.is_sync_paused(second.node, sync):
+            yield release_steps.PinDataDirectory(*context)
         if not steps.is_sync_paused(second.node, sync) and CONFIG_SYNC not in ignored:
             yield FinishSync(machine, second.name, second.name)
         yield release_steps.PinSite(*context)
