@@ -336,8 +336,8 @@ def _run_on_cib_file(children: Children, command: list[str], cib: bytes) -> byte
         with open(file, "wb") as draft:
             draft.write(cib)
         os.chmod(file, 0o600)
-        settings = os.path.join(directory, "crm.conf")
-        with open(settings, "w", encoding="utf-8") as stream:
+        descriptor, settings = tempfile.mkstemp(dir=directory, suffix=".conf")
+        with open(descriptor, "w", encoding="utf-8") as stream:
             stream.write(_CRMSH_SETTINGS)
         try:
             # crm keeps settings and a history in the home directory, so give it a temporary one.
