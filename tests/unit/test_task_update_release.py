@@ -17,6 +17,7 @@ from mailha.cluster.update_labels import KNOWN_USERS, RELEASE_PIN
 from mailha.node import space
 from mailha.node.commands import ChildResult
 from mailha.pair.node import shell
+from mailha.products.mariadb import data_directory
 from mailha.services import contents
 from mailha.site import watch_settings
 from mailha.tasks.preflight import INTERPRETER
@@ -89,6 +90,19 @@ def test_upgraded_standby_gets_the_data_neither_by_a_failover_nor_by_another_tas
     pair.alice.power_off()
     assert pair.cluster.active == ""
     assert "If the old node restarts" in run(pair, "bob", 4, "status")
+
+
+def test_directory_of_mariadb_is_named_before_the_standby_gets_another_default():
+    pair = offering()
+    for machine in (pair.alice, pair.bob):
+        listed = contents.parse(machine.read(contents.FILE))
+        mounts = {**listed.mounts, "/var/lib/mysql": "/var/lib/mailha-disk/var/lib/mysql"}
+        machine.write(contents.FILE, listed._replace(mounts=mounts).to_json())
+    pair.alice.write("/etc/mysql/conf.d/mysql.cnf", "")
+    pair.alice.children.answer(["my_print_defaults"])
+    run(pair, "alice", 0)
+    assert "datadir = /var/lib/mysql\n" in pair.alice.read(data_directory.SETTING_FILE)
+    assert pair.applied.index("PinDataDirectory") < pair.applied.index("FinishSync")
 
 
 def test_killed_mariadb_is_recovered_by_its_old_release():
