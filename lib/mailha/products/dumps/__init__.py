@@ -67,6 +67,17 @@ def _read(name: str) -> str:
     return Path(__file__).with_name(name).read_text(encoding="utf-8")
 
 
+REDIS = Dump(
+    "redis",
+    ("redis.service", "valkey.service", "redis-server*.service", "valkey-server*.service"),
+    ("redis",),
+    ("redis-server", "valkey-server"),
+    r"(/\S+\.conf)(?!\S)",
+    "rdb",
+    _read("redis.sh"),
+)
+"""Its script has the further action `setting NAME`, which prints a configured value."""
+
 DUMPS = (
     Dump(
         "mariadb",
@@ -97,15 +108,7 @@ DUMPS = (
         "ldif",
         _read("slapd.sh"),
     ),
-    Dump(
-        "redis",
-        ("redis.service", "valkey.service", "redis-server*.service", "valkey-server*.service"),
-        ("redis",),
-        ("redis-server", "valkey-server"),
-        r"(/\S+\.conf)(?!\S)",
-        "rdb",
-        _read("redis.sh"),
-    ),
+    REDIS,
 )
 
 

@@ -3,6 +3,9 @@
 
 from __future__ import annotations
 
+import shlex
+
+from mailha.products import dumps
 from mailha.products.programs.postfix import TRUSTED_TABLE
 from mailha.products.programs.row import FIRST_NAME, Loss, Program, Setting
 
@@ -21,21 +24,13 @@ CYRUS = Program(
     ],
 )
 
-_REDIS_CLIENT = """\
+_REDIS_CLIENT = f"""\
 config=$(ls -U /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null |
     head -n 1)
-directives() {    # as in dumps/redis.sh
-    grep -v '^#' "$1" | tr -d '"\\r' | while read -r key value; do
-        printf '%s %s\\n' "$key" "$value"
-        [ "$key" != include ] || for part in $value; do
-            [ ! -f "$part" ] || [ "$part" -ef "$1" ] || directives "$part"
-        done
-    done
-}
-setting() { directives "${config:-/dev/null}" | sed -n "s/^$1 //Ip" | tail -n 1; }
+setting() {{ instance='' options=$config {shlex.join(dumps.REDIS.command("setting"))} "$1"; }}
 password=$(setting requirepass); socket=$(setting unixsocket); port=$(setting port)
 [ -z "$password" ] || export REDISCLI_AUTH="$password"
-client="$(command -v redis-cli || command -v valkey-cli || echo false) -p ${port:-6379}"
+client="$(command -v redis-cli || command -v valkey-cli || echo false) -p ${{port:-6379}}"
 [ -z "$socket" ] || client="$client -s $socket"
 """
 """The first lines of a Redis script. They set $config to the configuration file, and $client to the
