@@ -59,6 +59,9 @@ class CibBuilder:
 
     def run(self, command: Command) -> None:
         """Apply one pcs command. Raises errors.Failed, citing the command's line number."""
+        if sets_property(command):
+            self._property(["=".join(command.words[2::2])])
+            return
         options, words = _split_options(command.words[1:])
         if len(words) < 2 or words[0] in _IGNORED_SUBJECTS or words[1] in _IGNORED_VERBS \
                 or words[0] == "cluster" and words[1] != "setup" \
@@ -507,6 +510,16 @@ class CibBuilder:
             if value:
                 ElementTree.SubElement(attributes, "nvpair", name=key, value=value,
                                        id=self._unique_id(f"{attributes.get('id')}-{key}"))
+
+
+def sets_property(command: Command) -> bool:
+    """Return True for "crm_attribute --name NAME --update VALUE", which CibBuilder applies too.
+
+    A script needs it for the watchdog timeout, which pcs sets only where sbd is enabled.
+    """
+    program, *arguments = command.words
+    has_value = len(arguments) == 4
+    return program == "crm_attribute" and has_value and arguments[::2] == ["--name", "--update"]
 
 
 def _child(element: Element, tag: str) -> Element:

@@ -184,13 +184,8 @@ def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
     """
     by_program: dict[str, list[shell.Command]] = {"pcs": [], "crm": []}
     for command in shell.commands(text):
-        program, *arguments = command.words
-        if program == "crm_attribute" and len(arguments) == 4 \
-                and arguments[::2] == ["--name", "--update"]:
-            # A script needs this for the watchdog timeout, which pcs sets only where sbd runs.
-            program = "pcs"
-            command = command._replace(words=["pcs", "property", "set", "=".join(arguments[1::2])])
-        by_program.get(os.path.basename(program), []).append(command)
+        program = "pcs" if pcs.sets_property(command) else os.path.basename(command.words[0])
+        by_program.get(program, []).append(command)
     if not any(by_program.values()):
         raise errors.Failed(f"{path} contains no pcs or crm command")
     builder = pcs.CibBuilder(cib)
