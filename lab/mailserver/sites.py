@@ -178,7 +178,11 @@ adduser --quiet postfix opendkim
 printf '%s\\n' 'Mode v' 'AlwaysAddARHeader yes' 'UserID opendkim' 'UMask 007' \\
     'Socket local:/var/spool/postfix/opendkim/socket' 'PidFile /run/opendkim/opendkim.pid' \\
     >/etc/opendkim.conf
-sed -i 's/^#\\?SRS_DOMAIN=.*/SRS_DOMAIN=town.example/' /etc/default/postsrsd
+if [ -e /etc/postsrsd.conf ]; then      # version 2
+    sed -i 's/^domains = .*/domains = {{ "town.example" }}/' /etc/postsrsd.conf
+else
+    sed -i 's/^#\\?SRS_DOMAIN=.*/SRS_DOMAIN=town.example/' /etc/default/postsrsd
+fi
 
 # A directory is bound into Postfix's chroot, as the guides do it for saslauthd.
 mkdir -p /run/logins /var/spool/postfix/var/run/logins
