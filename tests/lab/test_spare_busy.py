@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from pathlib import Path
 from typing import NamedTuple
@@ -125,7 +126,8 @@ def test_takeover_serves_each_message_without_a_repair_by_hand(lab, kind, office
     messages, contacts = copy_while_busy(lab, office)
     for node in ("alice", "bob"):
         lab.pull_plug(node)
-    assert "warning" not in succeed(lab, "carol", "spare", "--pair-is-gone", "--yes")
+    output = succeed(lab, "carol", "spare", "--pair-is-gone", "--yes")
+    assert re.findall(r"warning: (\S+ \S+)", output) == ["only programs"]  # of the old address
     wait_for("the queued messages", lambda: not sh(lab, "carol", "postqueue -j"))
     sh(lab, "carol", kind.purge)
     assert messages - read_all(lab) == set()

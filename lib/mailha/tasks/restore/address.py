@@ -103,7 +103,7 @@ def _replace(machine: Machine, site: Contents, lost: list[str]) -> str:
     for path, text in texts.items():
         editing.rewrite(machine, path, text)
     files = configuration.files_with_address([local(machine)], site, lost)
-    warning = f"warning: the site no longer has {errors.join_names(lost)}, except on this machine"
+    warning = f"warning: only programs on this machine can still use {errors.join_names(lost)}"
     if files:
         warning += f"; before you run 'mailha setup', change these files: {' '.join(files)}"
     return warning

@@ -21,9 +21,9 @@ from mailha.tasks.spare.state import State
 DESCRIPTION = """\
 Make HOST the spare of this pair: a machine at a second site, which is reached
 only by SSH. The active node sends it a copy of the whole site every 15 minutes.
-Once a day, the spare restores the newest copy in isolation, and the test user
-logs in. It never takes over by itself. Without arguments, the command shows the
-last copy and the last proof."""
+Once a day, the spare restores the newest copy in isolation, and tests its
+services, a delivery and the folders. It never takes over by itself. Without
+arguments, the command shows the last copy and the last proof."""
 
 EPILOG = """\
 examples, on the active node:
