@@ -145,6 +145,19 @@ def test_message_that_moved_during_the_copy_is_not_lost(store):
     assert imap(store)[names[-1]] == ["renamed"]
 
 
+@pytest.mark.weekly
+@pytest.mark.parametrize("store", ["mdbox"], indirect=True)
+def test_purge_spares_a_renamed_folder_of_a_user_who_has_no_inbox(store):
+    store.sh("""doveadm mailbox create -u anna Projects
+        printf 'Subject: renamed\\n\\ntext\\n' | doveadm save -u anna -m Projects; save
+        doveadm mailbox rename -u anna Projects Work; rsync -aR --ignore-existing /mail /backup""")
+    describe(store, changed=[store.sh("doveadm mailbox path -u anna Work")])
+    store.restore("fresh")
+    assert repair(store) == ""
+    store.sh("doveadm mailbox delete -u anna Projects; purge")
+    assert imap(store)["Work"] == ["renamed"]
+
+
 @stores("cyrus", "sdbox", weekly=["cyrus by-name", "mdbox", "maildir", "maildir ~/indexes"])
 def test_damaged_folder_fails_the_test_and_odd_ones_do_not(store):
     add(store, "first")

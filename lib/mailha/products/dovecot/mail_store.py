@@ -52,7 +52,9 @@ class DovecotStore:
         has_mdbox = {user for path, user in owners.items() if _dbox_format(path) == "mdbox"}
         problems = []
         for user in sorted(set(owners.values()) - {""}):
-            if error := self._resync(user, ["INBOX"] if user in has_mdbox else self._masks[OWN]):
+            # Dovecot creates an INBOX at its first use, and silently skips one that is missing.
+            is_inbox_enough = user in has_mdbox and self._count(user, "INBOX")
+            if error := self._resync(user, ["INBOX"] if is_inbox_enough else self._masks[OWN]):
                 problems.append(f"cannot repair the mailbox of {user}: {error}")
         # These are in a user's second namespace, or public, and then any user reaches them.
         untried = set(self._roots.values()) if ownerless else set()
@@ -80,8 +82,7 @@ class DovecotStore:
             for mask in masks[user]:
                 if error := self._fails("fetch", "-u", user, "hdr", "mailbox", mask, "*"):
                     damaged.append(f"a folder of {user} ({error})")
-                status = ["-f", "tab", "mailbox", "status", "-u", user, "uidvalidity", mask]
-                number += len(doveadm.run(self._machine, *status).splitlines()[1:])
+                number += self._count(user, mask)
         return OpenedFolders(number, damaged)
 
     def name(self, directory: str) -> str:
@@ -99,6 +100,11 @@ class DovecotStore:
             elif space["prefix"]:
                 masks[OWN] = ["INBOX", f"{space['prefix']}*"]
         return masks
+
+    def _count(self, user: str, mask: str) -> int:
+        """Return the number of folders that match a pattern, and that exist."""
+        status = ["-f", "tab", "mailbox", "status", "-u", user, "uidvalidity", mask]
+        return len(doveadm.run(self._machine, *status).splitlines()[1:])
 
     def _resync(self, user: str, masks: Iterable[str]) -> str:
         """Return the first error that remains."""
