@@ -150,6 +150,7 @@ class TestBlueMind:
         assert have_run(lab) == set()
 
     def test_new_service_stays_off_after_the_daily_test_and_a_reboot(self, lab):
+        assert "continues" in succeed(lab, "carol", "spare", "--prove")
         assert "only since its last 'mailha setup'" in succeed(lab, "carol", "spare", "--prove")
         restart(lab, "carol")
         sh(lab, "carol", "systemctl is-active bm-core; systemctl start fetcher by-hand oldfetch")
