@@ -306,7 +306,7 @@ def test_pair_that_comes_back_alerts_and_the_manual_fetches_its_mail(lab, traffi
 
 
 def test_backup_of_the_single_server_is_restored_on_a_fresh_machine(lab):
-    sh(lab, "carol", f"rm -r /var/vmail/anna/large {DIRECTORY}")
+    sh(lab, "carol", "rm /var/vmail/anna/large")
     assert "/var/vmail" in succeed(lab, "carol", "backup", "--dry-run")
     save(lab, "carol", "--stop")
     message_arrives(lab, "after-the-stop", BERT, BERT, PASSWORD, SPARE)
