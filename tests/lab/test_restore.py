@@ -237,7 +237,7 @@ def test_pair_that_ignores_ping_keeps_its_address(lab):
 def test_opened_server_sends_the_queue_and_runs_the_jobs(lab, relay, fetchmail):
     lab.pull_plug("bob")
     output = succeed(lab, "alice", "restore", "--pair-is-gone", "--address", NEW_ADDRESS, "--yes")
-    assert f"no longer has {ADDRESS}" in output
+    assert f"only programs on this machine can still use {ADDRESS}" in output
     assert not succeeds(lab, "alice", f"cd /etc/postfix; grep {ADDRESS} *.cf *.cidr")
     assert lab.plan.address("bob") not in sh(lab, "alice", "cat /etc/postfix/mailha-nodes.cidr")
     wait_for("the queued message", lambda: relay.subjects() == ["old"])
