@@ -8,10 +8,9 @@ import json
 import re
 import shlex
 import sys
-from types import SimpleNamespace
 
 import pytest
-from fake_pair import interruptions, isolation, registry, serving_pair
+from fake_pair import interruptions, registry, serving_pair
 from fake_pair.restore import DATA
 from test_task_drill import FENCING_TIME, answer_drill
 from test_task_replace import install_again
@@ -55,12 +54,7 @@ MAX_REMEDIES = 7
 
 @pytest.fixture(autouse=True)
 def stand_ins(monkeypatch):
-    """Run the scopes of a backup on the fake machine, and let the data follow the mail disk."""
-
-    def run_scope(argv, env=None, **options):
-        machine = isolation.current_pair().processes[-1].machine
-        result = machine.execute(*argv[argv.index("--") + 1 :], environment=env)
-        return SimpleNamespace(returncode=result.code, kill=lambda: None)
+    """Let the data follow the mail disk."""
 
     def move_data(machine, resource):
         source, machine.pair.holder = getattr(machine.pair, "holder", machine), machine
@@ -71,8 +65,6 @@ def stand_ins(monkeypatch):
 
     mount = ("start", FILESYSTEM)
     monkeypatch.setitem(registry.LISTENERS, mount, [*registry.LISTENERS[mount], move_data])
-    monkeypatch.setattr("subprocess.Popen", run_scope)
-    monkeypatch.setattr("mailha.node.firewall.read", lambda machine: [])
 
 
 class EventfulPair:

@@ -29,7 +29,7 @@ def scopes(monkeypatch):
     """Run the command of each scope on the fake machine."""
 
     def run(argv, env=None, **options):
-        machine = isolation.current_pair().alice
+        machine = isolation.current_pair().processes[-1].machine
         result = machine.execute(*argv[argv.index("--") + 1 :], environment=env)
         return SimpleNamespace(returncode=result.code, kill=lambda: None)
 

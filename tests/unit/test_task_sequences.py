@@ -14,6 +14,7 @@ import pytest
 from eventful_pair import FAULTS, INTERRUPTIONS, TASKS, EventfulPair, stand_ins  # noqa: F401
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
+from test_task_backup import scopes  # noqa: F401
 from test_task_takeover import network  # noqa: F401
 
 pytestmark = pytest.mark.all
