@@ -33,7 +33,11 @@ examples, on the active node:
 
 on the spare:
   mailha spare                    list the copies
-  mailha spare --pair-is-gone     serve from the newest copy"""
+  mailha spare --pair-is-gone     serve from the newest copy
+  mailha spare --pair-is-gone --ignore UNIT
+                                  do without a service that does not start
+  mailha spare --undo             delete the copies, unless they may hold the
+                                  only mail"""
 
 MAX_INTERVAL = 24 * 60
 
