@@ -20,9 +20,11 @@ from mailha.common import errors
 from mailha.flow.mailbox import RoundTrip
 from mailha.node import drbd
 from mailha.products import programs
+from mailha.products.cyrus import users as cyrus_users
 from mailha.products.dovecot import doveconf
 from mailha.products.kopano.product import PRODUCT as KOPANO
 from mailha.products.postfix.product import PRODUCT as POSTFIX
+from mailha.site import messages
 from mailha.site.model import Pair
 from mailha.steps.drbd import WaitForMirror
 from mailha.sync import freshness
@@ -102,7 +104,15 @@ def test_first_copy_is_not_complete_because_drbd_reports_no_state():
         WaitForMirror(alice, Pair(site, alice, bob)).apply()
 
 
-@pytest.mark.parametrize("answer", [{"takes": 600}, {"stdout": b"alice: update\n"}])
+@pytest.mark.parametrize(
+    "answer",
+    [
+        {"takes": 600},
+        {"stdout": b"alice: update\n"},
+        {"code": 64},  # an unknown option
+        {"code": -11},
+    ],
+)
 def test_second_task_does_not_begin_while_the_first_is_unknown(answer):
     machine = FakeMachine()
     machine.children.answer([pacemaker.ATTRIBUTES], **answer)
@@ -123,6 +133,23 @@ def test_task_begins_if_no_node_has_the_attribute(answer):
     machine = FakeMachine()
     machine.children.answer([pacemaker.ATTRIBUTES], **answer)
     assert pacemaker.running_tasks(machine, 1) == {}
+
+
+def test_mailboxes_are_not_empty_because_doveadm_cannot_open_them(tmp_path):
+    inbox = tmp_path / "anna/cur"
+    inbox.mkdir(parents=True)
+    (inbox / "1").touch()
+    machine = FakeMachine()
+    machine.root = ""
+    machine.children.answer(["doveadm", "user"], stdout=b"anna\n")
+    machine.children.answer(["doveadm", "-f"], code=75)
+    assert messages.count(machine, "dovecot", [str(tmp_path)]) == {str(inbox): 1}
+
+
+def test_unreadable_sasldb_is_not_empty():
+    machine = FakeMachine()
+    machine.children.answer(["sasldblistusers2"], stderr=b"listusers failed\n")
+    assert cyrus_users.list_sasldb(machine, "/etc/sasldb2", 1) is None
 
 
 def test_configuration_is_not_current_because_pacemaker_is_slow():

@@ -105,7 +105,10 @@ def _query_attribute(machine: Machine, name: str, timeout: float) -> dict[str, s
         output = run_tool(machine, [ATTRIBUTES, "--name", name, "--query", "--all"], timeout)
     except ChildTimedOut:
         raise
-    except ChildFailed:
+    except ChildFailed as error:
+        was_killed = (error.exit_code or 0) < 0
+        if was_killed or error.exit_code == os.EX_USAGE:
+            raise
         return {}       # each release has another exit code for an attribute that was never set
     values = re.findall(r'host="([^"]+)" value="([^"]*)"', output.decode("utf-8", "replace"))
     if output.strip() and not values:

@@ -44,16 +44,16 @@ def message_files(directory: str, names: Sequence[str]) -> Sequence[str]:
 
 @remote("messages.count")
 def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str, int]:
-    """Return the number of messages per user, or per folder if the users cannot be listed."""
+    """Return the number of messages per user, or per folder if Dovecot cannot count them."""
     users = doveadm.list_users(machine) if server == "dovecot" else []
-    if not users:
-        second_views = [] if server else container_mounts(machine)
-        return {
-            directory: len(message_files(directory, names))
-            for directory, names in walk(machine, directories)
-            if message_files(directory, names) and not is_within(directory, second_views)
-        }
-    return doveadm.count_messages(machine, users)
+    if users and (counts := doveadm.count_messages(machine, users)):
+        return counts
+    second_views = [] if server else container_mounts(machine)
+    return {
+        directory: len(message_files(directory, names))
+        for directory, names in walk(machine, directories)
+        if message_files(directory, names) and not is_within(directory, second_views)
+    }
 
 
 @remote("messages.count_tests")

@@ -51,14 +51,17 @@ def saslauthd_uses_system_users(machine: Machine) -> bool:
 def list_sasldb(machine: Machine, path: str, timeout: float) -> list[str] | None:
     """Return the entries of a sasldb2 file, such as "anna@alice: userPassword".
 
-    Return None if sasldblistusers2 is not installed; saslpasswd2 is in the same package.
+    Return None if sasldblistusers2 fails, which it shows only on standard error. Return None too if
+    it is not installed; saslpasswd2 is in the same package.
     """
     try:
-        output = machine.children.run(["sasldblistusers2", "-f", path], timeout=timeout,
-                                      accept=range(256)).stdout
+        result = machine.children.run(["sasldblistusers2", "-f", path], timeout=timeout,
+                                      accept=range(256))
     except ChildMissing:
         return None
-    return output.decode("utf-8", "replace").splitlines()
+    if result.stderr and not result.stdout:
+        return None
+    return result.stdout.decode("utf-8", "replace").splitlines()
 
 
 def password_realms(entries: Iterable[str]) -> list[str]:

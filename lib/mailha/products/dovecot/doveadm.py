@@ -19,13 +19,13 @@ def list_users(machine: Machine) -> list[str]:
 
 
 def count_messages(machine: Machine, users: Sequence[str]) -> dict[str, int]:
-    """Return each user's message count."""
-    counts = dict.fromkeys(users, 0)
+    """Return each user's message count; {} if doveadm lists no folder at all."""
+    counts: dict[str, int] = {}
     for line in run(machine, "-f", "tab", "mailbox", "status", "-A", "messages", "*").splitlines():
         user, *_, number = line.split("\t")
-        if user in counts and number.isdigit():
-            counts[user] += int(number)
-    return counts
+        if number.isdigit():
+            counts[user] = counts.get(user, 0) + int(number)
+    return {user: counts.get(user, 0) for user in users} if counts else {}
 
 
 def fetch_headers(machine: Machine, user: str, subject: str) -> list[str]:

@@ -151,7 +151,10 @@ def untestable(server: str, counts: dict[str, int], recipients: list[str]) -> li
         elif counts:
             cause = "the users that Dovecot lists have no messages"
         else:
-            cause = "Dovecot cannot list its users, as with a static userdb or no iterate_query"
+            cause = (
+                "Dovecot cannot list its users or their folders, as with a static userdb or no "
+                "iterate_query"
+            )
         warnings.append(
             f"no mailbox is compared, because {cause}. A wrong mail directory would not be "
             "noticed. As soon as the new release is active, log in as a user who has old mail, "
