@@ -216,6 +216,8 @@ def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
     sh(lab, node, "usermod --append --groups archive keeper; mailha sync push")
     sh(lab, standby, "usermod --groups '' keeper")
     sh(lab, standby, findings_in_status(lab, node)["groups-differ"]["remedy"])
+    # Where master.cf had no pipe before, this one would need another run of setup.
+    sh(lab, node, "postconf -MX keep/unix; mailha sync push")
 
 
 @pytest.mark.weekly
