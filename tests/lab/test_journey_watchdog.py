@@ -87,6 +87,7 @@ def test_setup_creates_a_pair_without_watchdogs(lab, provider):
 
 
 def test_witness_refuses_shell_pair_node_and_second_cluster(lab):
+    packages = sh(lab, "bob", "dpkg --get-selections")
     first_run = task(lab, "alice", "setup", *write_answers(lab, "alice", *WITH_WITNESS))
     assert first_run.returncode == 1 and "Note: a node that loses both" in first_run.stdout
     line = prepare_witness(lab, first_run)
@@ -98,7 +99,7 @@ def test_witness_refuses_shell_pair_node_and_second_cluster(lab):
     assert "may only fetch the CA" in sh(lab, "alice", f"! {login} id </dev/null 2>&1")
     planned = task(lab, "alice", "setup", "--answers", "/root/watchdog", "--dry-run")
     assert "[open] bob: stop the cluster here, and test that the watchdog" in planned.stdout
-    assert not succeeds(lab, "bob", "command -v sbd")
+    assert sh(lab, "bob", "dpkg --get-selections") == packages
 
 
 def test_watchdogs_are_tested_and_enabled_with_one_switchover(lab, traffic):
