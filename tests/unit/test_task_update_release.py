@@ -19,9 +19,9 @@ from mailha.node.commands import ChildResult
 from mailha.pair.node import shell
 from mailha.products.mariadb import data_directory
 from mailha.services import contents
-from mailha.site import watch_settings
+from mailha.site import inventory, units, watch_settings
 from mailha.tasks.preflight import INTERPRETER
-from mailha.tasks.update import release_dump
+from mailha.tasks.update import release_checks, release_dump
 from mailha.tasks.update.release_checks import LIST_MIGRATIONS
 from mailha.tasks.update.steps import pause_file
 
@@ -90,6 +90,24 @@ def test_upgraded_standby_gets_the_data_neither_by_a_failover_nor_by_another_tas
     pair.alice.power_off()
     assert pair.cluster.active == ""
     assert "If the old node restarts" in run(pair, "bob", 4, "status")
+
+
+def test_upgrade_continues_although_new_tools_cannot_reach_the_old_pacemaker(monkeypatch):
+    """Seen from Pacemaker 3.0.0 to 3.0.1, between the installation and the reboot."""
+    pair = offering()
+    bob = pair.bob
+
+    def update_tools(kind, text):
+        is_mixed = bob.apt.installed == bob.apt.offered and not bob.boots
+        bob.missing_programs = {"cibadmin", "crm_mon", "attrd_updater"} if is_mixed else set()
+
+    pair.at_moment = update_tools
+    bob.functions["release.with_new_units"] = release_checks.with_new_units
+    monkeypatch.setattr(release_checks, "PackageDatabase", lambda machine: None)
+    monkeypatch.setattr(units, "find", lambda *arguments: [])
+    monkeypatch.setattr(inventory, "collect", lambda *arguments, **choices: inventory.Inventory())
+    run(pair, "alice", 0)
+    assert bob.boots == 1
 
 
 def test_directory_of_mariadb_is_named_before_the_standby_gets_another_default():

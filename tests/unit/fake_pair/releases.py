@@ -36,7 +36,7 @@ def install_renamed_unit(machine):
 
 
 @remote("release.with_new_units")
-def with_new_units(machine, node):
+def with_new_units(machine, decisions):
     listed = contents.read(machine)
     if NEW_UNIT not in listed.guarded:
         listed.units.append(contents.SiteUnit(NEW_UNIT, contents.SERVICES))

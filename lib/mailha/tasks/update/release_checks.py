@@ -7,9 +7,8 @@ import contextlib
 import os
 import re
 from dataclasses import replace
-from typing import Sequence
+from typing import Any, Sequence
 
-from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
@@ -32,10 +31,13 @@ LIST_MIGRATIONS = ("find", "/usr/share/dbconfig-common", "-path", "*/upgrade*/*/
 
 
 @remote("release.with_new_units")
-def with_new_units(machine: Machine, node: str) -> str:
-    """Return this node's site list, with the units that the new packages have enabled."""
+def with_new_units(machine: Machine, decisions: dict[str, Any]) -> str:
+    """Return this node's site list, with the units that the new packages have enabled.
+
+    decisions: from survey.existing_decisions(). This node cannot read the CIB before its reboot:
+    the tools of Pacemaker 3.0.1 get no answer from the daemons of 3.0.0, which are still running.
+    """
     listed, database = contents.read(machine), PackageDatabase(machine)
-    decisions = survey.existing_decisions(listed, cib.read(machine, units.TIMEOUT), node)
     found = inventory.collect(machine, database, units.find(machine, database), **decisions)
     new = [unit for unit in found.units if unit.package and unit.name not in listed.guarded]
     added = survey.contents(survey.SiteSurvey(replace(found, units=new), [""]), listed, {}, ())

@@ -16,7 +16,7 @@ from mailha.flow.result import MESSAGE, OK
 from mailha.node.machine import Machine
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, flush_request
-from mailha.site import messages, model
+from mailha.site import messages, model, survey
 from mailha.status import remote
 from mailha.steps import apt, drbd, retiring, transitions, units
 from mailha.steps.placement import MailPlacement
@@ -88,8 +88,10 @@ class GuardNewUnits(ReleaseStep):
     def apply(self) -> str:
         """Write the guards and the list. Only the active node can tell which units are gone."""
         name, node = self._planned.upgraded[:2]
+        running = self._cluster.configuration()
+        decisions = survey.existing_decisions(self._site.contents, running, name)
         listed = contents.parse(
-            node.call(release_checks.with_new_units, node=name, timeout=TIMEOUT)
+            node.call(release_checks.with_new_units, decisions=decisions, timeout=TIMEOUT)
         )
         units.write_guards(node, listed)
         units.stop(node, listed.guarded)
