@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""carol, the spare of alice and bob. The network 192.0.2.0/24 stands for the second site."""
+"""carol, the spare of alice and bob. The network 192.0.2.0/24 stands for the second location."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def join_and_run(lab, node, guest, *arguments):
 
 
 def finished_copies(lab):
-    """Wait until the spare has stored and proved what it has, and return the copies' paths."""
+    """Wait until the spare has stored and tested what it has, and return the copies' paths."""
     busy = "systemctl --no-legend list-units 'mailha-spare-store*' 'mailha-spare-proof*'"
     wait_for("the spare to rest", lambda: not sh(lab, "carol", busy), timeout=900)
     return sh(lab, "carol", f"ls -d {COPIES}/2*").split()

@@ -144,11 +144,12 @@ def test_one_command_makes_the_spare_and_proves_its_first_copy(lab, traffic):
     assert "run the command on alice" in words(task(lab, "bob", "spare", SPARE, "--yes"))
     plan = join_and_run(lab, "alice", "carol", "spare", SPARE, "--dry-run")
     assert "carol becomes the spare" in plan and not succeeds(lab, "carol", f"test -e {COPIES}")
-    assert "last proof" in succeed(lab, "alice", "spare", SPARE, "--yes")
+    assert "last restore test" in succeed(lab, "alice", "spare", SPARE, "--yes")
     assert "mailha-setup" not in sh(lab, "carol", "cat /root/.ssh/authorized_keys")
     assert sh(lab, "carol", CONTACTS).split() == ["Carla"] * 3
     assert healthy(lab) == "alice" and check(lab, "alice").returncode == 0
-    assert re.search(rf"ok Spare {SPARE}: copy .* old; last proof", succeed(lab, "bob", "status"))
+    status = succeed(lab, "bob", "status")
+    assert re.search(rf"ok Spare {SPARE}: copy .* old; last restore test", status)
     metrics = succeed(lab, "alice", "status", "--prometheus")
     assert "mailha_spare_proof_failed 0" in metrics and "mailha_spare_copy_timestamp" in metrics
 
@@ -205,8 +206,8 @@ def test_failed_proof_causes_one_alert_and_its_remedy_ends_it(lab, relay):
     assert "nothing listens on port 143" in words(copy_and_prove(lab, node))
     sh(lab, node, "cp -p /root/local.conf /etc/dovecot")
     succeed(lab, node, "spare", "--copy")
-    alerts_after_timer(lab, node, relay, "cannot prove its copy")
-    assert len(alerts_after_timer(lab, node, relay, "cannot prove its copy")) == 1
+    alerts_after_timer(lab, node, relay, "has not passed its restore test")
+    assert len(alerts_after_timer(lab, node, relay, "has not passed its restore test")) == 1
     assert "mailha_spare_proof_failed 1" in succeed(lab, node, "status", "--prometheus")
     assert copy_and_prove(lab, node).returncode == 0
     succeed(lab, node, "spare", "--copy")
@@ -244,7 +245,7 @@ def test_undo_ends_the_copies_and_the_machine_can_be_the_spare_again(lab):
     assert not succeeds(lab, node, f"test -e {KEYS}") and spare_line(lab, node)["host"] is None
     succeed(lab, "carol", "spare", "--undo", "--yes")
     assert sh(lab, "carol", f"ls -A {COPIES}") == ""
-    assert "last proof" in join_and_run(
+    assert "last restore test" in join_and_run(
         lab, node, "carol", "spare", SPARE, "--yes", "--interval=60"
     )
 

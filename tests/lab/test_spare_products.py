@@ -115,7 +115,7 @@ class TestBlueMind:
             yield lab
 
     def test_core_that_binds_to_the_floating_address_runs_in_the_daily_test(self, lab):
-        assert "last proof" in first_copy(lab)
+        assert "last restore test" in first_copy(lab)
         assert f"{ADDRESS}:5701" in sh(lab, "carol", "systemctl is-active bm-core; ss -ltn")
 
     def test_daily_test_fails_for_a_dead_service_unless_that_is_ignored(self, lab):
@@ -193,7 +193,7 @@ class TestKopano:
             yield lab
 
     def test_listeners_and_transport_at_the_floating_addresses_pass_the_daily_test(self, lab):
-        assert "last proof" in first_copy(lab)
+        assert "last restore test" in first_copy(lab)
         sh(lab, "carol", "postconf -e smtpd_banner=carol; postfix reload")
         for address in (ADDRESS, FURTHER, ADDRESS6):
             assert first_line(lab, "carol", address, 25) == "220 carol"

@@ -107,7 +107,7 @@ ON_A_NODE = {
 }
 WAITING = {
     OF_THE_PAIR: (1, "this machine is the spare; run the command on the active node"),
-    "prove": (0, "The copy is proved"),
+    "prove": (0, "has passed the restore test"),
     "store": (0, ""),
     "pair_is_gone": (0, f"serves at {CAROL} as a single server"),
 }
@@ -209,7 +209,7 @@ def test_undo_on_the_pair_and_then_on_the_spare_needs_no_further_option():
     succeed(pair, UNDO, "carol")
     assert not pair.carol.glob(f"{copies.DIRECTORY}/*")
     assert not pair.carol.files.exists(spare.STATE_DIRECTORY)
-    assert "last proof" in succeed(pair, "spare carol --yes")
+    assert "last restore test" in succeed(pair, "spare carol --yes")
 
 
 def test_undo_does_not_delete_the_copies_after_a_failed_takeover():
@@ -328,7 +328,7 @@ def test_failed_test_is_shown_with_the_copy_that_has_passed():
     pair = orphaned()
     pair.carol.failing = "copy"
     assert pair.run("spare --prove --ignore redis", on="carol").code == 1
-    assert "the last proof has failed" in succeed(pair, "spare", "carol")
+    assert "the last restore test has failed" in succeed(pair, "spare", "carol")
     plan = succeed(pair, "spare --pair-is-gone --dry-run", "carol")
     assert f"--from {copies.finished(pair.carol)[0]} has passed" in plan and "ignores redis" in plan
 

@@ -205,7 +205,7 @@ def test_status_says_what_is_wrong_with_a_copy(members, minutes, names, text):
 def test_new_spare_does_not_inherit_the_results_of_the_previous_one():
     contact = SpareContact(NOW - 60, NOW - 60, "", NOW - 60, SpareState(is_serving=True))
     line, findings = spares.describe(SETTINGS._replace(since=NOW), contact, [], NOW)
-    assert line.text == "carol: no complete copy; no proof yet" and not findings
+    assert line.text == "carol: no complete copy; no restore test yet" and not findings
 
 
 @pytest.mark.parametrize(

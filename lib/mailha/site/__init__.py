@@ -39,7 +39,7 @@ messages            the site's stored and queued messages
 backup/             what a backup covers, and the programs that write it
 history             the last failover, drill and backup, and when the node last served
 schedule, jobs      the times of the regular switchover; the running jobs, for which it waits
-spare               the machine at a second site that gets copies
+spare               the machine at a second location that gets copies
 properties          settings that are kept in the cluster's configuration
 monitor_pause       the pause of the monitors for `mailha run`; service_states says what runs
 watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts

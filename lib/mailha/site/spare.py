@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a pair knows about its spare at a second site. The command is mailha.tasks.spare."""
+"""What a pair knows about its spare at a second location. The command is mailha.tasks.spare."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ class SpareSettings(NamedTuple):
 class SpareState:
     """The spare's reply to each request of the pair.
 
-    proved: when a proof last succeeded.
-    proof_failure: why the last proof has failed; "" after a success.
-    is_busy: True while it stores a copy, or proves one.
+    proved: when a restore test last succeeded.
+    proof_failure: why the last restore test has failed; "" after a success.
+    is_busy: True while it stores a copy, or tests one.
     is_serving: True after `mailha spare --pair-is-gone`.
     release: its version of mailha; "" for 1.4.
-    activity: the step that its proof has reached.
+    activity: the step that its restore test has reached.
     work: stalls.work_of() for its programs that receive and store a copy.
     """
 

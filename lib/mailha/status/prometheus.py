@@ -45,7 +45,7 @@ def _states(report: StatusReport) -> Iterator[str]:
                   for role in (ACTIVE, STANDBY, OFFLINE, LOST)})
     yield _unlabelled_gauge("last_backup_failed", "1 if the last run of 'mailha backup' failed.",
                             report.last_backup.has_failed)
-    yield _unlabelled_gauge("spare_proof_failed", "1 if the spare's last proof failed.",
+    yield _unlabelled_gauge("spare_proof_failed", "1 if the spare's last restore test failed.",
                             report.spare.has_proof_failed)
     yield _unlabelled_gauge("spare_serving", "1 if the spare has taken over.",
                             report.spare.is_serving)
@@ -66,7 +66,7 @@ def _times(report: StatusReport) -> Iterator[str]:
             ("last_drill", "When the last drill ran.", report.last_drill.time),
             ("last_backup", "When the last successful backup ended.", report.last_backup.time),
             ("spare_copy", "When the last complete copy to the spare began.", report.spare.time),
-            ("spare_proof", "When the spare last proved a copy.", report.spare.proved)):
+            ("spare_proof", "When the spare last passed a restore test.", report.spare.proved)):
         yield _unlabelled_gauge(f"{name}_timestamp_seconds", text, time)
 
 

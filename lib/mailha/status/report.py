@@ -116,11 +116,11 @@ class BackupPart(TimedPart):
 
 @dataclass
 class SparePart(TimedPart):
-    """The spare at a second site.
+    """The spare at a second location.
 
     time: when the last complete copy began.
     host: None if the pair has no spare.
-    proved: when a proof last succeeded.
+    proved: when a restore test last succeeded.
     is_serving: True if the spare has taken over.
     """
 

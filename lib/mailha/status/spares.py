@@ -29,16 +29,16 @@ def describe(
 ) -> tuple[SparePart, list[Finding]]:
     """Return the line, and the findings that the administrator does not ignore."""
     if settings is None:
-        return SparePart(OK, "none; 'mailha spare' keeps a copy at a second site"), []
+        return SparePart(OK, "none; 'mailha spare' keeps a copy at a second location"), []
     contact = spare.contact_with(settings, recorded)
     state = contact.state
     copy = f"copy {duration(now - contact.copied)} old" if contact.copied else "no complete copy"
     if contact.unsettled:
         copy += f", but {contact.unsettled} kept changing"
-    proof = f"last proof {when(state.proved, now)}" if state.proved else "no proof yet"
+    test = f"last restore test {when(state.proved, now)}" if state.proved else "no restore test yet"
     if state.proof_failure:
-        proof = "the last proof has failed"
-    text = "it serves, and accepts no copy" if state.is_serving else f"{copy}; {proof}"
+        test = "the last restore test has failed"
+    text = "it serves, and accepts no copy" if state.is_serving else f"{copy}; {test}"
     findings = [found for found in _find(settings, contact, now) if found.check not in ignored]
     line = SparePart(OK, f"{settings.host}: {text}", contact.copied, settings.host, state.proved)
     line.has_proof_failed, line.is_serving = bool(state.proof_failure), state.is_serving
@@ -62,14 +62,14 @@ def _find(settings: SpareSettings, contact: SpareContact, now: float) -> list[Fi
             found += f": {contact.failure}"
         elif contact.is_running:
             found += f": the one that began at {when(contact.begun, now)} has not ended"
-        why = "If this site is lost, newer mail is lost too."
+        why = "If the pair is lost, newer mail is lost too."
         remedy = "fix the cause, and run 'mailha spare --copy' on the active node"
         findings.append(Finding(catalog.SPARE_OLD, finding.WARNING, found, why, remedy))
     is_overdue = not findings and now - (state.proved or settings.since) > MAX_PROOF_AGE
     if state.proof_failure or is_overdue:
-        reason = state.proof_failure or "no proof has ended for two days"
-        found = f"the spare {host} cannot prove its copy: {reason}"
-        why = "It may be unable to serve when this site is lost."
+        reason = state.proof_failure or "no test has ended for two days"
+        found = f"the spare {host} has not passed its restore test: {reason}"
+        why = "It may be unable to serve when the pair is lost."
         remedy = f"on {host}: fix the cause, and run 'mailha spare --prove'"
         findings.append(Finding(catalog.SPARE_UNPROVEN, finding.WARNING, found, why, remedy))
     return [*findings, *_find_degraded(host, contact)]

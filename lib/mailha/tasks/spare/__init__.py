@@ -14,10 +14,10 @@ On the spare:
 on_spare    the options that work there
 receiving   the only command that the pair's key can run
 copies      the mirror to which the pair writes, and the finished copies
-proof       the daily restore in isolation
+proof       the daily restore test
 serving     the restore on the day when the pair is gone
 """
 
 from mailha.tasks import HelpLine
 
-HELP = HelpLine("keep a copy at a second site, and serve from it", "setting up", position=1)
+HELP = HelpLine("keep a copy at a second location, and serve from it", "setting up", position=1)

@@ -19,11 +19,12 @@ from mailha.tasks.spare.on_spare import ONLY_COPY
 from mailha.tasks.spare.state import State
 
 DESCRIPTION = """\
-Make HOST the spare of this pair: a machine at a second site, which is reached
-only by SSH. The active node sends it a copy of the whole site every 15 minutes.
-Once a day, the spare restores the newest copy in isolation, and tests its
-services, a delivery and the folders. It never takes over by itself. Without
-arguments, the command shows the last copy and the last proof."""
+Make HOST the spare of this pair: a machine at a second location, which is
+reached only by SSH. The active node sends it a copy of the whole site every 15
+minutes. Once a day, the spare runs a restore test: it restores the newest copy
+in isolation, and tests the services, a delivery and the folders. The spare
+never takes over by itself. Without arguments, the command shows the last copy
+and the last restore test."""
 
 EPILOG = """\
 examples, on the active node:
@@ -103,7 +104,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     for option, text in (
         ("--copy", "on the active node: send a copy now"),
         ("--undo", "on the active node: end the copies; on the spare: delete them"),
-        ("--prove", "on the spare: restore the newest copy in isolation now"),
+        ("--prove", "on the spare: run the restore test now"),
         ("--pair-is-gone", "on the spare: confirm that neither node will return, and serve"),
         ("--receive", argparse.SUPPRESS),
         ("--store", argparse.SUPPRESS),

@@ -53,7 +53,8 @@ def prove(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
     if options.dry_run:
         show(machine, terminal, options)
     else:
-        terminal.say(f"The copy is proved: {proof.prove(machine, options.ignore)}")
+        name = proof.prove(machine, options.ignore)
+        terminal.say(f"The copy {name} has passed the restore test.")
 
 
 def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
@@ -61,16 +62,16 @@ def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     now, record, present = machine.clock.wall(), proof.read(machine), state.read(machine)
     role = _ROLES.get(present, "This machine has taken over from the pair at {}.")
     terminal.say(role.format(_pair(machine).addresses[0]))
-    rows, newest = [["COPY", "HAS THE MAIL UNTIL", "PROVED"]], None
+    rows, newest = [["COPY", "HAS THE MAIL UNTIL", "TEST PASSED"]], None
     for name in serving.complete_copies(machine):
         newest = description.read(serving.open_copy(machine, name))
         proved = when(record.proved, now) if record.proved and name == record.proved_copy else ""
         rows.append([name, when(newest.time, now), proved])
     terminal.table(rows)
     if machine.files.is_locked(proof.LOCK):
-        terminal.say(f"A copy is being restored; 'journalctl -fu {proof.UNIT}' shows a proof.")
+        terminal.say(f"A copy is being restored; 'journalctl -fu {proof.UNIT}' shows a test.")
     if record.failure:
-        terminal.warn(f"the last proof has failed: {record.failure}")
+        terminal.warn(f"the last restore test has failed: {record.failure}")
     if newest and present is State.RECEIVING:
         _warn_about_gaps(terminal, newest)
         if newest.changed is None:
@@ -173,11 +174,12 @@ def _describe_takeover(machine: Machine, terminal: Terminal, choice: Choice) -> 
     _warn_about_gaps(terminal, described)
     if record.failure:
         older = f"; --from {record.proved_copy} has passed" if record.proved_copy else ""
-        terminal.warn(f"the last proof has failed: {record.failure}{older}")
+        terminal.warn(f"the last restore test has failed: {record.failure}{older}")
     elif not record.proved:
-        terminal.warn("this spare has never proved a copy")
+        terminal.warn("this spare has never passed a restore test")
     if record.ignored:
-        terminal.say(f"As in the last proof, it ignores {errors.join_names(record.ignored)}.")
+        ignored = errors.join_names(record.ignored)
+        terminal.say(f"The takeover ignores {ignored}, as the last restore test did.")
     terminal.say()
     terminal.say(CLIENTS_NOTE)
     terminal.say()

@@ -29,9 +29,9 @@ ROOM_FACTOR = 3
 
 
 def require_suitable_pair(machine: Machine) -> Contents:
-    """Return the site list. Raises errors.Failed unless a spare could restore and prove a copy."""
+    """Return the site list. Raises errors.Failed unless a spare could restore and test a copy."""
     site, (settings, _) = layout.read_site_list(machine), watch_settings.read(machine)
-    instead = "send a backup to the second site with 'mailha backup'"
+    instead = "send a backup to the second location with 'mailha backup'"
     if not site.group:
         raise errors.Failed(
             "'mailha setup' has not made this cluster, so its units and packages are unknown",
@@ -44,7 +44,7 @@ def require_suitable_pair(machine: Machine) -> Contents:
         )
     if not settings.test_mailbox or not settings.test_password:
         raise errors.Failed(
-            "without a test mailbox, the spare cannot prove that a user can log in",
+            "without a test mailbox, the spare cannot test that a user can log in",
             remedy="add one with 'mailha setup'",
         )
     if not machine.files.exists(watch_settings.LINK):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The proof of a spare: restore the newest copy in isolation, which also tests the site."""
+"""The restore test of a spare: restore the newest copy in isolation, and test the site."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ INTERVAL, RETRY_INTERVAL = 86400.0, 3600.0
 
 @dataclass
 class ProofRecord:
-    """The last proof.
+    """The last restore test.
 
     begun, copy: when it began, and with which copy.
-    failure: why the last proof that has ended has failed.
-    proved, proved_copy: when a proof last succeeded, and with which copy.
-    ignored: the values of --ignore, which the daily proofs and the takeover repeat.
+    failure: why the last test that has ended has failed.
+    proved, proved_copy: when a test last succeeded, and with which copy.
+    ignored: the values of --ignore, which the daily tests and the takeover repeat.
     """
 
     begun: float = 0.0
@@ -42,13 +42,13 @@ class ProofRecord:
     ignored: list[str] = field(default_factory=list)
 
     def is_due(self, now: float) -> bool:
-        """Return True if the next copy is to be proved."""
+        """Return True if the next copy is to be tested."""
         has_succeeded = self.proved is not None and self.proved >= self.begun
         return abs(now - self.begun) >= (INTERVAL if has_succeeded else RETRY_INTERVAL)
 
 
 def read(machine: Machine) -> ProofRecord:
-    """Return the record, which is empty before the first proof."""
+    """Return the record, which is empty before the first test."""
     return documents.read(machine, RECORD, ProofRecord) or ProofRecord()
 
 
@@ -59,7 +59,7 @@ def exclusive(machine: Machine) -> Iterator[None]:
     if lock is None:
         raise errors.Failed(
             "this spare is already restoring a copy",
-            remedy=f"wait until that has ended; 'journalctl -fu {UNIT}' shows a daily proof",
+            remedy=f"wait until that has ended; 'journalctl -fu {UNIT}' shows a daily test",
         )
     try:
         yield
@@ -68,7 +68,7 @@ def exclusive(machine: Machine) -> Iterator[None]:
 
 
 def prove(machine: Machine, ignored: Sequence[str]) -> str:
-    """Prove the newest copy, record the result, and describe it. Raises errors.Failed."""
+    """Test the newest copy, record the result, and return its name. Raises errors.Failed."""
     with exclusive(machine):
         record, names = read(machine), copies.finished(machine)
         if not names:
@@ -87,7 +87,7 @@ def prove(machine: Machine, ignored: Sequence[str]) -> str:
             raise
         record.failure, record.proved, record.proved_copy = "", machine.clock.wall(), record.copy
         documents.write(machine, RECORD, record)
-    return f"the site from {record.copy} has passed its test."
+    return record.copy
 
 
 def restore(name: str, ignored: Sequence[str], *options: str) -> None:

@@ -169,7 +169,7 @@ def state(machine: Machine) -> SpareState:
 
 
 def store_and_prove(machine: Machine) -> None:
-    """Finish the copy that has arrived, and start its proof if one is due."""
+    """Finish the copy that has arrived, and start its restore test if one is due."""
     with copies.locked(machine):
         _store(machine)
     record = proof.read(machine)

@@ -138,7 +138,7 @@ def take_over(machine: Machine, choice: Choice, ignored: Sequence[str]) -> None:
     with proof.exclusive(machine):
         with copies.locked(machine):
             copies.finish_for_good(machine)
-            # The restore of a proof runs on without its caller. That of an earlier call may too.
+            # The restore of a test runs on without its caller. That of an earlier call may too.
             if not machine.files.exists(receiving.SERVING):
                 units.stop(node, [unit.UNIT])
             machine.files.write_atomic(receiving.SERVING, choice.copy.encode())
