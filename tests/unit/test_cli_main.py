@@ -96,12 +96,14 @@ def test_help_command_equals_help_option(words: List[str],
     assert result.out == capsys.readouterr().out
 
 
-def test_help_lists_each_command_once_within_80_columns() -> None:
+def test_help_lists_each_command_within_80_columns() -> None:
     text = call(node(), "help").out
     listed = {title: re.findall(r"^  (\S+)  ", body, re.MULTILINE)
               for title, body in re.findall(r"^(\w.*):\n((?:  .*\n)+)", text, re.MULTILINE)}
     assert list(listed)[:-1] == list(GROUPS) and listed["every day"][0] == "status"
-    assert sorted(name for title in GROUPS for name in listed[title]) == COMMANDS
+    assert "spare" in listed["after a failure"] and "spare" in listed["setting up"]
+    assert sorted(name for title in GROUPS for name in listed[title]) == sorted(
+        [*COMMANDS, "spare"])
     assert widest(text) < 80
 
 

@@ -20,6 +20,7 @@ OTHER_COMMANDS: dict[str, list[tuple[str, str]]] = {
     "after a failure": [
         ("mailboxes", "repair Cyrus mailboxes that a power cut has damaged"),
         ("sync", "compare, copy and restore the configuration of the nodes"),
+        ("spare", "serve from the spare when both nodes are lost"),
     ],
     "setting up": [
         ("install", "copy an installation by pip to where Pacemaker finds it"),
@@ -41,7 +42,10 @@ OTHER_COMMANDS: dict[str, list[tuple[str, str]]] = {
         ("complete", "list tab completions for bash"),
     ],
 }
-"""The commands that are not tasks, with their purposes, under the headings of --help."""
+"""The commands that are not tasks, with their purposes, under the headings of --help.
+
+The task spare has a second line here, because an administrator also looks for it after a failure.
+"""
 
 
 def _find_tasks() -> dict[str, tasks.HelpLine]:
@@ -65,7 +69,7 @@ TASKS = _find_tasks()
 GROUPS = _group()
 """All subcommands and their purposes, by heading."""
 
-COMMANDS = sorted(itertools.chain(*GROUPS.values()))
+COMMANDS = sorted(set(itertools.chain(*GROUPS.values())))
 
 
 def module_name(command: str) -> str:
