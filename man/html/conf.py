@@ -69,6 +69,35 @@ def add_sidebar(app: Sphinx, page: str, source: list[str]) -> None:
         source[0] += toctree([":glob:", "", "*/README"])
 
 
+def show_example_files(app: Sphinx, page: str, source: list[str]) -> None:
+    """Append the text of an example's files to its page. A link alone only offers a download."""
+    if not page.startswith("examples/"):
+        return
+    folder = Path(app.srcdir, page).parent
+    for path in sorted([*folder.glob("*"), *folder.glob("nodes/*")]):
+        if path.is_file() and path.suffix != ".md":
+            name = path.relative_to(folder)
+            source[0] += f"\n## {name}\n```{{literalinclude}} {name}\n```\n"
+
+
+def repair_theme(app: Sphinx, error: Exception | None) -> None:
+    """Inline two imports of Debian's furo, which fail in the browser on each page.
+
+    Its script is not loaded as a module, and its style sheet expects Debian's web server.
+    """
+    if error is not None:
+        return
+    static = Path(app.outdir, "_static")
+    for name, pattern, folder in (
+        ("scripts/furo.js", r'^import Gumshoe from "(.+)";', static / "scripts"),
+        ("styles/furo.css", r"@import url\(/(javascript/[^)]+)\);", Path("/usr/share")),
+    ):
+        text = (static / name).read_text(encoding="utf-8")
+        if match := re.search(pattern, text):
+            imported = (folder / match[1]).read_text(encoding="utf-8")
+            (static / name).write_text(text.replace(match[0], imported), encoding="utf-8")
+
+
 def write_start_page(app: Sphinx, error: Exception | None) -> None:
     """Write index.html, which leads to the index."""
     if error is None:
@@ -77,4 +106,6 @@ def write_start_page(app: Sphinx, error: Exception | None) -> None:
 
 def setup(app: Sphinx) -> None:
     app.connect("source-read", add_sidebar)
+    app.connect("source-read", show_example_files)
+    app.connect("build-finished", repair_theme)
     app.connect("build-finished", write_start_page)

@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
 from formatting import CHECKOUT
 
 
@@ -15,15 +17,41 @@ def make_html(checkout: Path, site: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True)
 
 
-def test_sphinx_builds_the_manual_with_sidebar_and_search(tmp_path: Path) -> None:
-    result = make_html(CHECKOUT, tmp_path)
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("site")
+    result = make_html(CHECKOUT, folder)
     assert result.returncode == 0, result.stderr
-    assert "docs/README.html" in (tmp_path / "index.html").read_text()
+    return folder
+
+
+def test_sphinx_builds_the_manual_with_sidebar_and_search(site: Path) -> None:
+    assert "docs/README.html" in (site / "index.html").read_text()
     # This page has no link of its own to the runbooks.
-    assert 'href="runbooks-drbd.html"' in (tmp_path / "docs/limits.html").read_text()
-    search_index = (tmp_path / "searchindex.js").read_text()
+    assert 'href="runbooks-drbd.html"' in (site / "docs/limits.html").read_text()
+    search_index = (site / "searchindex.js").read_text()
     pages = [page.stem for page in CHECKOUT.glob("docs/*.md")]
     assert [page for page in pages if f'"docs/{page}"' not in search_index] == []
+
+
+def test_each_file_of_an_example_is_shown_and_linked_on_its_page(site: Path) -> None:
+    files = [path for path in CHECKOUT.glob("examples/**/*") if path.is_file()]
+    assert len(files) > 90
+    for path in files:
+        if path.suffix == ".md":
+            continue
+        folder = path.parent.parent if path.parent.name == "nodes" else path.parent
+        page = site / folder.relative_to(CHECKOUT) / "README.html"
+        html = page.read_text()
+        assert f"<h2>{path.relative_to(folder)}<" in html, f"{page} does not show {path}"
+        links = re.findall(r'href="([./]*_downloads/[^"]+)"', html)
+        downloads = [(page.parent / link).read_bytes() for link in links]
+        assert path.read_bytes() in downloads, f"link {path} in {folder}/README.md"
+
+
+def test_theme_has_no_import_that_fails_in_the_browser(site: Path) -> None:
+    assert not re.search("^import ", (site / "_static/scripts/furo.js").read_text(), re.MULTILINE)
+    assert "@import" not in (site / "_static/styles/furo.css").read_text()
 
 
 def test_sphinx_fails_for_dead_links_and_an_unlisted_page(tmp_path: Path) -> None:
