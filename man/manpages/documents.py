@@ -56,6 +56,10 @@ with them.
 Each agent has a manual page, such as `man ocf_mailha_cyrus` or
 `man fence_ipmi`. The cluster shells describe it too:
 `crm ra info ocf:mailha:cyrus`, `pcs resource describe ocf:mailha:cyrus`.
+
+You can change a **reloadable** parameter without a restart of the resource
+(Pacemaker 2.1 and later). A BMC (baseboard management controller) switches a
+server's power.
 """
 
 FENCE_AGENTS = """
@@ -115,10 +119,11 @@ def drbd_runbooks() -> str:
 def parameters() -> str:
     """Return the purpose of each agent, and the default and purpose of its parameters."""
     text = HEAD.format(source="the agent's declaration") + PARAMETERS
+    first_agents: dict[tuple[object, ...], str] = {}
     for name in _names("agents"):
         agent: Agent = loading.declaration(name)
         text += f"\n## ocf:mailha:{name}\n{markdown.wrap(agent.short + '.')}\n"
-        text += _parameters(agent.parameters)
+        text += _parameters(agent, first_agents)
     agents: list[FenceAgent] = [loading.declaration(name) for name in _names("fence")]
     common = list(agents[0].options)
     for fence_agent in agents:
@@ -181,14 +186,33 @@ def _names(folder: str) -> list[str]:
     return sorted(path.name for path in (page.CHECKOUT / folder).iterdir() if path.is_file())
 
 
-def _parameters(declared: Sequence[Parameter]) -> str:
-    """Return the list of a resource agent's parameters."""
+def _parameters(agent: Agent, first_agents: dict[tuple[object, ...], str]) -> str:
+    """Return the list of a resource agent's parameters.
+
+    first_agents: the agent under which each description stands. New descriptions are added.
+    """
     text = "\n"
-    for parameter in declared:
-        # Some descriptions only explain the values, so the summary has to precede them.
-        purpose = f"{_escape(parameter.short)}. {_escape(parameter.long)}"
+    for parameter in agent.parameters:
+        first = first_agents.setdefault((parameter.name, parameter.long), agent.name)
+        if first != agent.name:
+            purpose = f"As for [{first}](#ocfmailha{first})."
+        elif _repeats_summary(parameter):
+            purpose = _escape(parameter.long)
+        else:
+            summary = parameter.short[0].upper() + parameter.short[1:]
+            purpose = f"{_escape(summary)}. {_escape(parameter.long)}"
         text += _item(parameter, purpose)
     return text
+
+
+def _repeats_summary(parameter: Parameter) -> bool:
+    """Return True if the description's first sentence has most of the summary's longer words.
+
+    Other descriptions only explain the values, so the summary has to precede them.
+    """
+    words = re.findall(r"\w{4,}", parameter.short.lower())
+    sentence = parameter.long.lower().partition(". ")[0]
+    return 2 * sum(word in sentence for word in words) > len(words)
 
 
 def _options(options: Sequence[FenceOption]) -> str:
@@ -217,6 +241,8 @@ def _item(parameter: Parameter | FenceOption, purpose: str) -> str:
     default = "**required**" if parameter.required else "not set"
     if parameter.default:
         default = f"default `{parameter.default}`"
+    if isinstance(parameter, Parameter) and parameter.reloadable:
+        default += "; reloadable"
     return markdown.wrap(f"`{parameter.name}` ({default}): {purpose}", "- ") + "\n"
 
 

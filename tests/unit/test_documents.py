@@ -28,6 +28,14 @@ def test_generated_page_is_up_to_date(name: str) -> None:
     assert (DOCS / name).read_text() == documents.render()[name], "call 'make metadata'"
 
 
+def test_parameters_say_which_are_reloadable_and_have_each_description_once() -> None:
+    text = " ".join(documents.parameters().split())
+    assert "`update_timeout` (default `30min`; reloadable): How long services" in text
+    assert "`config_dir` (default `/etc/bm`): BlueMind's configuration directory. " in text
+    assert text.count("For manual failover in a cluster without STONITH") == 1
+    assert "`manual_node` (not set; reloadable): As for [bluemind](#ocfmailhabluemind)." in text
+
+
 def test_table_of_findings_has_each_row_of_the_catalog() -> None:
     rows = re.findall(r"^\| `(\S+)` \| .+ \| (.+ \| .+ \| .+) \|$", findings.render(), re.MULTILINE)
     assert [name for name, _ in rows] == sorted(kind.name for kind in catalog.KINDS)
