@@ -79,7 +79,7 @@ def test_installed_tool_finds_library(installed: BareSandbox) -> None:
 def test_readme_has_an_item_for_each_agent() -> None:
     agents = [f"ocf:mailha:{path.name}" for path in (CHECKOUT / "agents").iterdir()]
     agents += [path.name for path in (CHECKOUT / "fence").iterdir()]
-    rows = re.findall(r"^- \[`(\S+)`\]\(docs/parameters.md#", README, re.MULTILINE)
+    rows = re.findall(r"^- \[`(\S+)`\]\(docs/", README, re.MULTILINE)
     assert sorted(rows) == sorted(agents)
 
 
@@ -91,7 +91,7 @@ def test_command_is_executable(command: str) -> None:
 def test_readme_has_one_command_each_for_demo_and_tests() -> None:
     lines = [line.strip() for line in README.splitlines()
              if re.match("    (sudo |lab/|tests/)", line)]
-    assert lines == ["lab/demo", "tests/run"]
+    assert lines == ["lab/demo dovecot", "tests/run"]
 
 
 def test_continuous_integration_calls_the_test_command() -> None:

@@ -24,7 +24,7 @@ from twonode.chassislog import IPMI, POWER
 CHECKOUT = Path(__file__).resolve().parents[2]
 
 PAGES = (CHECKOUT / "README.md").read_text() + (CHECKOUT / "docs/cyrus.md").read_text()
-"""The README has the fence device, and quotes the end of the group that cyrus.md defines."""
+"""The README has the fence device, and cyrus.md has its test and the group."""
 
 FIRMWARE_SECONDS = 600
 """The fenced node stays in its firmware, because a second boot would only cost time."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The two whole reports of `mailha status` in the manual are those that the fake pair prints."""
+"""The whole reports of `mailha status` in the documents are those that the fake pair prints."""
 
 from __future__ import annotations
 
@@ -37,10 +37,15 @@ def pair(monkeypatch):
     time.tzset()
 
 
-def require_quoted_and_explained(page, output):
+def require_quoted(page, output):
     text = (DOCS / page).read_text()
     quoted = textwrap.indent(f"# mailha status\n{output}", "    ")
     assert f"\n\n{quoted}\n" in text, f"{page} must show:\n{quoted}"
+
+
+def require_quoted_and_explained(page, output):
+    require_quoted(page, output)
+    text = (DOCS / page).read_text()
     titles = [line[5:18].strip() for line in output.split("\n\n")[1].splitlines()]
     explained = ", ".join(re.findall(r"^- \*\*(.+?):\*\*", text, re.MULTILINE)).split(", ")
     assert [title for title in titles if title and title not in explained] == []
@@ -50,6 +55,10 @@ def test_status_page_shows_a_healthy_pair(pair):
     result = pair.run("status")
     assert result.code == 0
     require_quoted_and_explained("status.md", result.out)
+
+
+def test_readme_shows_a_healthy_pair(pair):
+    require_quoted("../README.md", pair.run("status").out)
 
 
 def test_troubleshooting_shows_an_active_node_that_has_died_with_its_bmc(pair):

@@ -103,12 +103,6 @@ def test_each_command_of_the_drbd_runbooks_is_in_docs() -> None:
     assert [text for text in named if text not in documents.drbd_runbooks()] == []
 
 
-def test_readme_quotes_the_group_that_a_cluster_test_loads() -> None:
-    readme = (DOCS.parent / "README.md").read_text()
-    [quoted] = re.findall(r"```text\n(primitive .*?)```", readme, re.DOTALL)
-    assert f"\n{quoted}END\n" in (DOCS / "cyrus.md").read_text()
-
-
 @pytest.mark.parametrize("command", COMMANDS)
 def test_documented_command_is_accepted_by_the_parser(command: str) -> None:
     """A page may name a command without its required arguments."""
