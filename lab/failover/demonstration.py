@@ -17,7 +17,7 @@ from failover.cluster import Cluster, NotInTime
 from failover.faults import (Fault, NotPassed, switchover, node_failure, pulled_plug,
                              resource_failure)
 from failover.guardian import Guardian
-from failover.mail import MailSender, Receipt
+from failover.mail import MailSender
 from failover.product import CannotLook, Product, places
 from failover.watchdogs import WatchdogCluster
 from twonode import evidence, image, launcher, layer, plan
@@ -92,7 +92,7 @@ class Demonstration:
                 fault, [sender.receipts for sender in senders])))
         print()
         if self._draws and acknowledged and not (problems or lost):
-            self._draw([sender.receipts for sender in senders], len(acknowledged))
+            self._draw(senders, len(acknowledged))
         if self._keep:
             print(KEPT.format(name=self._cluster.lab.name))
         for problem in problems:
@@ -100,9 +100,10 @@ class Demonstration:
         print(f"{lost} of {len(acknowledged)} acknowledged messages lost", flush=True)
         return bool(acknowledged) and not (problems or lost)
 
-    def _draw(self, deliveries: Sequence[Sequence[Receipt]], accepted: int) -> None:
+    def _draw(self, senders: Sequence[MailSender], accepted: int) -> None:
         """Write the drawing of the power cut. Call it only if no message was lost."""
         cut = next(fault for fault in self._faults if fault.what.endswith("power was cut"))
+        deliveries = {sender.label: sender.receipts for sender in senders}
         drawing.PLACE.write_text(drawing.draw(cut, deliveries, accepted,
                                               f"sudo lab/demo {' '.join(sys.argv[1:])}"))
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import List, NamedTuple, Sequence
+from typing import List, Mapping, NamedTuple, Sequence
 from xml.sax.saxutils import escape
 
 from failover import timeline
@@ -55,13 +55,15 @@ def steps(fault: Fault) -> List[Step]:
             Step(f"{alive} starts the mail service", fenced, started)]
 
 
-def draw(fault: Fault, deliveries: Sequence[Sequence[Receipt]], accepted: int, command: str) -> str:
+def draw(fault: Fault, deliveries: Mapping[str, Sequence[Receipt]], accepted: int,
+         command: str) -> str:
     """Return the drawing.
 
-    deliveries: see timeline.longest. accepted: the number of messages in the whole run.
+    deliveries: the receipts of each sender, by the label of its row.
+    accepted: the number of messages in the whole run.
     command: the command that measured this.
     """
-    pause = timeline.longest(fault, deliveries)
+    pause = timeline.longest(fault, list(deliveries.values()))
     assert pause is not None, "no mail was accepted after the fault"
     last = pause.end - fault.when + AFTER
     scale = (WIDTH - LEFT - RIGHT) / (BEFORE + last)
@@ -72,7 +74,7 @@ def draw(fault: Fault, deliveries: Sequence[Sequence[Receipt]], accepted: int, c
     title = f"A failover: mail is back after {pause.end - fault.when:.0f} s, " \
         f"0 of {accepted} accepted messages lost"
     rows = steps(fault)
-    height = ROW * (len(rows) + len(deliveries) + 2) - 10
+    height = ROW * (len(rows) + len(deliveries) + 3) - 10
     lines = [HEAD.format(width=WIDTH, height=height, title=title, command=escape(command)),
              f'<text x="20" y="{ROW}" font-weight="bold">{title}</text>']
     for number, step in enumerate(rows, 2):
@@ -82,11 +84,12 @@ def draw(fault: Fault, deliveries: Sequence[Sequence[Receipt]], accepted: int, c
             f'<rect x="{place(step.begin):.1f}" y="{y - 14}" height="18" fill="#c2410c" '
             f'width="{max(3.0, (step.end - step.begin) * scale):.1f}"/>',
             f'<text x="{place(step.end) + 8:.1f}" y="{y}">{step.end:.1f} s</text>']
-    for number, receipts in enumerate(deliveries, 2 + len(rows)):
+    for number, (label, receipts) in enumerate(deliveries.items(), 2 + len(rows)):
         y = number * ROW
         marks = "".join(f"M{place(when):.1f} {y - 14}v18" for when in (
             receipt.when - fault.when for receipt in receipts) if -BEFORE <= when <= last)
-        lines.append(f'<path d="{marks}" stroke="#15803d" stroke-width="1.5"/>')
-    lines += [f'<text x="{LEFT - 15}" y="{(2 + len(rows)) * ROW}" text-anchor="end">'
-              "each line: an accepted message</text>", "</svg>"]
+        lines += [f'<text x="{LEFT - 15}" y="{y}" text-anchor="end">{escape(label)}</text>',
+                  f'<path d="{marks}" stroke="#15803d" stroke-width="1.5"/>']
+    lines += [f'<text x="{WIDTH - 20}" y="{height - 20}" text-anchor="end" fill="#15803d">'
+              "Each green line is one message.</text>", "</svg>"]
     return "\n".join(lines) + "\n"

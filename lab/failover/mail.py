@@ -139,14 +139,17 @@ class MailSender(threading.Thread):
     """
 
     def __init__(self, connect: Connect, recipients: Sequence[str], per_second: float, *,
-                 protocol: Callable[[Connect], Delivery] = Lmtp) -> None:
+                 protocol: Callable[[Connect], Delivery] = Lmtp,
+                 label: str = "messages accepted") -> None:
         """Prepare the thread; `start` runs it.
 
         connect: called with a timeout in seconds; returns a connection, or raises OSError.
         recipients: used in turn.
         protocol: opens a session with `connect`, or raises OSError.
+        label: the name of this sender's row in the drawing of a failover.
         """
         super().__init__(name="sender", daemon=True)
+        self.label = label
         self.receipts: List[Receipt] = []
         self.refusals: List["tuple[float, str]"] = []
         self._connect = connect

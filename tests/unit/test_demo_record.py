@@ -187,12 +187,14 @@ def test_drawing_shows_each_step_and_each_message() -> None:
                 Happening(1009.0, "started", "a", "alice", "a started on alice"),
                 Happening(1030.0, "started", "b", "bob", "b started on bob"))
     receipts = [Receipt(when, str(when)) for when in (999.0, 1010.0, 1011.5, 1050.0)]
-    svg = ElementTree.fromstring(drawing.draw(cut, [receipts], 4, "sudo lab/demo --draw"))
+    deliveries = {"by SMTP": receipts, "by IMAP": receipts}
+    svg = ElementTree.fromstring(drawing.draw(cut, deliveries, 4, "sudo lab/demo --draw"))
     words = [element.text for element in svg.iter("{http://www.w3.org/2000/svg}text")]
     assert words[0] == "A failover: mail is back after 10 s, 0 of 4 accepted messages lost"
     assert words[1:9] == ["bob loses power", "0.0 s", "alice detects the failure", "2.2 s",
                           "alice fences bob", "3.0 s",
                           "alice starts the mail service", "9.0 s"]
+    assert words[9:] == ["by SMTP", "by IMAP", "Each green line is one message."]
     marks = svg.find("{http://www.w3.org/2000/svg}path")
     assert marks is not None and marks.get("d", "").count("M") == 3, "the last one is out of range"
 

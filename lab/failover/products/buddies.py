@@ -198,4 +198,5 @@ def by_imap(server: Server, connect: Connect) -> Set[str]:
 
 def _sender(server: Server, connect: Connect) -> MailSender:
     return MailSender(lambda timeout: connect(server.address, LMTP_PORT, timeout),
-                      list(server.users), MESSAGES_PER_SECOND)
+                      list(server.users), MESSAGES_PER_SECOND,
+                      label=f"messages accepted by {server.name}")

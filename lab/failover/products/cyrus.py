@@ -126,10 +126,11 @@ anna@example.com has a mailbox. Messages arrive by SMTP, and users log in by IMA
             mailboxes.log_in(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout), user, PASSWORD)
         return [MailSender(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
                            [f"{user}@{DOMAIN}" for user in USERS], MESSAGES_PER_SECOND,
-                           protocol=Smtp),
+                           protocol=Smtp, label="messages accepted by SMTP"),
                 MailSender(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout), USERS,
                            LOGINS_PER_SECOND,
-                           protocol=lambda dial: mailboxes.Sent(dial, PASSWORD))]
+                           protocol=lambda dial: mailboxes.Sent(dial, PASSWORD),
+                           label="messages stored by IMAP")]
 
     def read(self, connect: Connect) -> Reader:
         """Return an IMAP client of the first user."""

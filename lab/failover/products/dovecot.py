@@ -98,9 +98,9 @@ anna@example.com has a mailbox. Messages arrive by SMTP, and anna sends mail to 
         """Return one sender of incoming mail, and one user who submits outgoing mail."""
         return [MailSender(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
                            [f"{user}@{DOMAIN}" for user in USERS], MESSAGES_PER_SECOND,
-                           protocol=Smtp),
+                           protocol=Smtp, label="messages accepted by SMTP"),
                 MailSender(lambda timeout: connect(ADDRESS, SUBMISSION_PORT, timeout), OTHERS,
-                           SENT_PER_SECOND, protocol=Phone)]
+                           SENT_PER_SECOND, protocol=Phone, label="messages sent by a user")]
 
     def read(self, connect: Connect) -> Reader:
         """Return an IMAP client of the first user."""
