@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
@@ -10,6 +11,8 @@ from pathlib import Path
 
 import pytest
 from formatting import CHECKOUT
+
+from mailha.findings import catalog
 
 
 def make_html(checkout: Path, site: Path) -> subprocess.CompletedProcess[str]:
@@ -52,6 +55,17 @@ def test_each_file_of_an_example_is_shown_and_linked_on_its_page(site: Path) -> 
 def test_theme_has_no_import_that_fails_in_the_browser(site: Path) -> None:
     assert not re.search("^import ", (site / "_static/scripts/furo.js").read_text(), re.MULTILINE)
     assert "@import" not in (site / "_static/styles/furo.css").read_text()
+
+
+def test_sphinx_search_has_each_finding_among_the_first_three_results(site: Path) -> None:
+    names = sorted({kind.name for kind in catalog.KINDS})
+    queries = [*names, *(f"[{name}]" for name in names)]
+    command = ["node", str(CHECKOUT / "tests/lint/search.js"), str(site), *queries]
+    links = json.loads(subprocess.check_output(command))
+    for query in queries:
+        assert f"docs/findings#{query.strip('[]')}" in links[query][:3], query
+    page = (site / "docs/findings.html").read_text()
+    assert [name for name in names if f'<section id="{name}">' not in page] == []
 
 
 def test_sphinx_fails_for_dead_links_and_an_unlisted_page(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from manpages import documents, findings, markdown, page
 
 from mailha.cli import main
 from mailha.findings import catalog, effects
+from mailha.tasks.setup import repair
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
@@ -36,18 +37,51 @@ def test_parameters_say_which_are_reloadable_and_have_each_description_once() ->
     assert "`manual_node` (not set; reloadable): As for [bluemind](#ocfmailhabluemind)." in text
 
 
-def test_table_of_findings_has_each_row_of_the_catalog() -> None:
-    rows = re.findall(r"^\| `(\S+)` \| .+ \| (.+ \| .+ \| .+) \|$", findings.render(), re.MULTILINE)
-    assert [name for name, _ in rows] == sorted(kind.name for kind in catalog.KINDS)
-    assert ("disk-missing", "no | no | no") in rows
-    assert ("site-data", "in doubt | no | yes") in rows
-    assert ("sbd-not-running", "in doubt | no* | no") in rows
+def finding_entries() -> dict[str, str]:
+    """Return the text below each finding's heading, on one line."""
+    sections = [part.partition("\n") for part in findings.render().split("\n### ")[1:]]
+    return {name.strip("[]"): " ".join(text.split()) for name, _, text in sections}
 
 
-def test_finding_without_a_meaning_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_finding_has_a_heading_a_meaning_and_a_remedy() -> None:
+    entries = finding_entries()
+    assert list(entries) == sorted({kind.name for kind in catalog.KINDS})
+    for name, texts in findings.read_texts().items():
+        meaning, remedy = (" ".join(texts[key].split()) for key in ("meaning", "remedy"))
+        assert meaning and remedy and entries[name].startswith(f"{meaning} {remedy}")
+
+
+def test_finding_shows_only_the_effects_that_it_has() -> None:
+    entries = finding_entries()
+    assert "*" not in entries["not-running"]
+    assert entries["disk-missing"].endswith("*Takeover impossible; switchover and drill refused.*")
+    assert entries["site-data"].endswith("*Takeover in doubt; switchover refused.*")
+    assert entries["no-logins"].endswith("drill refused (standby only).*")
+    assert "(for the active node: takeover in doubt; drill refused)" in entries["sbd-not-running"]
+    assert entries["degraded"].count("*For config-sync: takeover in doubt;") == 1
+
+
+def test_setup_is_the_remedy_only_for_findings_that_it_repairs() -> None:
+    repaired = {kind.name for kind in (*repair.EXTENDS, *repair.REPAIRS)}
+    continued_or_converted = {"mail-moves", "neighbour", "passwords"}
+    named = {name for name, texts in findings.read_texts().items()
+             if "`mailha setup`" in " ".join(texts["remedy"].split())}
+    assert named - repaired == continued_or_converted
+
+
+def test_finding_without_texts_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     kind = catalog.Kind("brand-new", catalog.OWN, effects.NO_EFFECT)
     monkeypatch.setattr(catalog, "BRAND_NEW", kind, raising=False)
-    with pytest.raises(page.PageWrong, match="findings.ini .* BRAND_NEW"):
+    with pytest.raises(page.PageWrong, match="findings.ini .* brand-new"):
+        findings.render()
+
+
+@pytest.mark.parametrize("key", ["meaning", "remedy", "GUARD_DEGRADED"])
+def test_finding_that_lacks_one_text_is_an_error(key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    texts = findings.read_texts()
+    del texts["degraded"][key.lower()]
+    monkeypatch.setattr(findings, "read_texts", lambda: texts)
+    with pytest.raises(page.PageWrong, match=f"lacks '{key}' for degraded"):
         findings.render()
 
 
