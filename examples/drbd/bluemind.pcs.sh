@@ -7,6 +7,7 @@
 #     sh ../bluemind-shared-storage/cluster.pcs.sh -f new.xml &&
 #     sh bluemind.pcs.sh -f new.xml &&
 #     pcs cluster cib-push new.xml
+# In cluster.pcs.sh, first replace /dev/mapper/bluemind with /dev/drbd0.
 # The same configuration for crmsh is bluemind.crm, which explains the values.
 set -eu
 
