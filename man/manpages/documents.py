@@ -41,7 +41,7 @@ servers.
 DRBD_RUNBOOKS = """\
 # Runbooks for DRBD
 All commands need root. [DRBD](drbd.md) describes the daily work and a failed
-disk, and `man mailha-drbd` the handler that keeps an old copy from being used.
+disk. `man mailha-drbd` explains how mailha keeps an old copy from being used.
 """
 
 DRBD_SECTIONS_LEFT_OUT = ("NAME", "SYNOPSIS", "DESCRIPTION", "SEE ALSO")
