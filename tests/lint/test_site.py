@@ -37,7 +37,7 @@ def test_sphinx_builds_the_manual_with_sidebar_and_search(site: Path) -> None:
     assert [page for page in pages if f'"docs/{page}"' not in search_index] == []
 
 
-def test_each_file_of_an_example_is_shown_and_linked_on_its_page(site: Path) -> None:
+def test_sphinx_shows_and_links_each_file_of_an_example(site: Path) -> None:
     files = [path for path in CHECKOUT.glob("examples/**/*") if path.is_file()]
     assert len(files) > 90
     for path in files:
@@ -52,7 +52,7 @@ def test_each_file_of_an_example_is_shown_and_linked_on_its_page(site: Path) -> 
         assert path.read_bytes() in downloads, f"link {path} in {folder}/README.md"
 
 
-def test_theme_has_no_import_that_fails_in_the_browser(site: Path) -> None:
+def test_sphinx_leaves_no_import_that_fails_in_the_browser(site: Path) -> None:
     assert not re.search("^import ", (site / "_static/scripts/furo.js").read_text(), re.MULTILINE)
     assert "@import" not in (site / "_static/styles/furo.css").read_text()
 
