@@ -535,3 +535,12 @@ def test_system_directory_stays_although_a_job_names_it(server):
     server.put("/var/lib/selinux/targeted/policy")
     server.put("/etc/cron.d/save", "@daily root cp /var/lib/selinux/targeted/policy /tmp\n")
     assert server.inventory().directories == ["/var/lib/redis"]
+
+
+@pytest.mark.parametrize("owner, moves", [("hacluster", False), ("nobody", True), ("sogo", True)])
+def test_cache_of_crmsh_is_not_taken_for_data_of_the_site(server, owner, moves):
+    uid = os.getuid() or 105
+    server.put("/etc/passwd", f"{owner}:x:{uid}:107::/nonexistent:/usr/sbin/nologin\n")
+    server.put("/var/cache/crm/")
+    os.chown(server.root / "var/cache/crm", uid, -1)
+    assert ("/var/cache/crm" in server.inventory().directories) == moves

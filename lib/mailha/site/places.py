@@ -22,6 +22,8 @@ from mailha.node.mounts import Mount, is_at_or_below
 from mailha.node.packages import Version
 from mailha.node.paths import locate_each
 from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
+from mailha.sync.account_files import is_entry
+from mailha.sync.system_accounts import is_os_account
 
 PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /var/kerberos /opt /mnt "
                     "/media".split())
@@ -105,6 +107,7 @@ class SitePaths:
         self._taken = taken
         self._kept = kept
         self._programs = programs
+        self._os_users = _os_users(machine)
         self._foreign = {mount.mount_point for mount in mounts.mounts(machine)
                          if not is_volume(mount)}
         self._site_directories = _ancestors(path for path in database.owners
@@ -161,7 +164,8 @@ class SitePaths:
                 self._search_software(path)
             elif path == "/var/cache":
                 self.directories += [child for child, child_status in self._entries(path)
-                                     if self._is_service_directory(child, child_status)]
+                                     if self._is_service_directory(child, child_status)
+                                     and child_status.st_uid not in self._os_users]
             elif path in PARENTS or _contains(path, self._taken):
                 self._search(path)
             elif path in ALWAYS_MOVING:
@@ -321,6 +325,16 @@ def read_text(machine: Machine, path: str) -> str:
     except (OSError, errors.Failed):
         return ""
     return "" if b"\0" in data else os.fsdecode(data)
+
+
+def _os_users(machine: Machine) -> set[int]:
+    """Return the ids of the operating system's users, such as hacluster, who owns crmsh's cache.
+
+    "nobody" is left out, because services of the site run under that name too.
+    """
+    rows = [line.split(":") for line in read_text(machine, "/etc/passwd").splitlines()]
+    return {int(row[2]) for row in rows
+            if is_entry("passwd", row) and is_os_account(row[0]) and row[0] != "nobody"}
 
 
 def _contains(directory: str, paths: Iterable[str]) -> bool:
