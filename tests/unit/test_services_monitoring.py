@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any, Optional
+from unittest.mock import Mock
 
 import pytest
 from fake_machine import FakeMachine
@@ -193,3 +194,11 @@ def test_default_mail_server_checks_the_banners() -> None:
     main(node, "dagent").state = "T"
     with pytest.raises(errors.Failed, match="dagent"):
         server.check_responses(services, states)
+
+
+def test_group_without_a_process_costs_one_query() -> None:
+    node: Any = machine()
+    node.systemd = Mock(wraps=node.systemd)
+    states = health.read_states(node, group(), timeout=10)
+    assert {state.phase for state in states} == {health.DOWN}
+    assert [name for name, _, _ in node.systemd.method_calls] == ["units"]

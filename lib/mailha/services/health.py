@@ -157,14 +157,16 @@ def _check_units(machine: Machine, group: Group, timeout: float,
 
     A cheap first query lists the active units, which is enough for every service that turns out to
     be ready. The full properties are queried only for the other units, because each such query
-    costs as much as starting a process.
+    costs as much as starting a process. Without any process, no service can be ready, so the first
+    query is skipped.
     """
     end = machine.clock.monotonic() + timeout
     ready: dict[str, Health] = {}
     units: dict[str, Unit] = {}
+    names = [service.unit for service in group.services]
+    has_processes = any(machine.cgroups.populated(default_path(name)) for name in names)
     try:
-        active = machine.systemd.active([service.unit for service in group.services],
-                                        timeout=timeout)
+        active = machine.systemd.active(names, timeout=timeout) if has_processes else {}
         for service in group.services:
             if service.unit in active:
                 state = _check_unit(machine, service, active[service.unit], main_process_only)
