@@ -7,7 +7,7 @@ from typing import Any, Dict, List, Optional
 
 import pytest
 from fake_machine import FakeMachine, Program
-from kopano_machine import NAMES, Log, group, machine, unit
+from kopano_machine import NAMES, Log, group, machine, program, unit
 
 from mailha.common import errors
 from mailha.services.launch import Launcher
@@ -140,3 +140,17 @@ def test_stop_fails_while_systemd_is_still_starting_a_unit() -> None:
     node.systemd.kill = lambda *_, **__: None
     with pytest.raises(errors.Failed, match="still running: server"):
         stop(node, budget=20.0)
+
+
+def test_process_that_appears_after_the_last_wave_fails_the_stop(
+        monkeypatch: pytest.MonkeyPatch) -> None:
+    node, stop_wave = running(), Stop._stop_wave
+
+    def stop_wave_and_start_gateway(self: Stop, *arguments: Any) -> None:
+        stop_wave(self, *arguments)
+        if not alive(node):
+            node.processes.run(program("gateway"))
+
+    monkeypatch.setattr(Stop, "_stop_wave", stop_wave_and_start_gateway)
+    with pytest.raises(errors.Failed, match="still running: gateway"):
+        stop(node)

@@ -390,18 +390,18 @@ class Stop:
 
     def _verify_stopped(self) -> None:
         """Raise errors.Failed if any process of the group is still running."""
-        running = self._running(list(self._group.services))
+        states = self._read_health_with_strays(list(self._group.services))
+        running = list(filter(_is_running, states))
         if running:
             raise _still_running_error(running, hangs=any(process.state == "D" for state in running
                                                           for process in state.processes))
-        for state in self._read_health(list(self._group.services)):
+        for state in states:
             if state.unit is not None and state.unit.active == "failed":
                 self._manager.forget_failure(state.service, self._systemd_timeout())
 
     def _running(self, services: list[Service]) -> list[Health]:
         """Return the states of the services that are not down."""
-        return [state for state in self._read_health_with_strays(services)
-                if state.processes or state.phase in (STARTING, STOPPING)]
+        return list(filter(_is_running, self._read_health_with_strays(services)))
 
     def _read_health_with_strays(self, services: list[Service]) -> list[Health]:
         """Return the states of the services, including their processes outside their units."""
@@ -465,6 +465,10 @@ class _Signalled:
             self._files.remove(self._path)
         except errors.MailhaError:
             pass
+
+
+def _is_running(state: Health) -> bool:
+    return bool(state.processes) or state.phase in (STARTING, STOPPING)
 
 
 def _still_running_error(running: list[Health], *, hangs: bool) -> errors.Failed:
