@@ -269,3 +269,13 @@ def test_stop_fails_while_a_process_can_write_to_the_disk(started, capfd):
     started.use("/home/anna", unkillable=True)
     assert started.call("stop") == 1 and "cannot unmount /home" in capfd.readouterr().err
     assert started.mounts.shows("/home") == "/dev/drbd0:/home"
+
+
+def test_no_process_is_searched_if_umount_fails_but_nothing_stays_mounted(started, monkeypatch):
+    def umount(ran):
+        result = started.mounts._umount(ran)
+        return result if "--lazy" in ran.argv else ChildResult(32, b"", b"not mounted")
+
+    started.machine.children.answer(["umount"], function=umount)
+    monkeypatch.delattr(mounts_agent, "_signal_users")
+    assert started.call("stop") == 0 and started.mounts.points() == ["/disk"]

@@ -145,13 +145,15 @@ def stop(call: Call, machine: Machine) -> None:
                                  timeout=max(1.0, call.time_left()))
         except ChildFailed as error:
             busy = _to_unmount(mounts.mounts(machine), sources)
-            if busy and call.time_left() < 2 * RETRY_INTERVAL:
+            if not busy:
+                break       # umount also fails for a mount that an earlier one took with it
+            if call.time_left() < 2 * RETRY_INTERVAL:
                 raise errors.Failed(f"cannot unmount {busy[0]}: {error.reason}",
                                     remedy=f"see what uses it: fuser -vm {shlex.quote(busy[0])}"
                                     ) from None
             is_late = machine.clock.monotonic() >= kill_at
             _signal_users(call, machine, busy, signal.SIGKILL if is_late else signal.SIGTERM)
-            machine.clock.sleep(RETRY_INTERVAL if busy else 0)
+            machine.clock.sleep(RETRY_INTERVAL)
     try:
         barriers.remove(machine, sources, max(1.0, call.time_left()))
     except errors.MailhaError as error:
