@@ -203,6 +203,11 @@ def test_unreadable_cib_does_not_keep_the_mail_down(node):
     assert node.call("start", require_stonith="false") == 0
 
 
+def test_start_reads_the_cib_once(node):
+    assert node.call("start") == 0
+    assert [tuple(ran.argv) for ran in node.machine.children.ran].count(tuple(cib.QUERY)) == 1
+
+
 def test_missing_openssl_does_not_prevent_the_start(node):
     node.settings += "ssl_cert = </cert.pem\nssl_key = </key.pem\n"
     assert node.call("start") == 0

@@ -43,6 +43,11 @@ def test_start_and_stop_are_idempotent(guard: GuardNode) -> None:
         assert guard.probe().code == 7
 
 
+def test_start_reads_the_cib_once(guard: GuardNode) -> None:
+    assert guard.call("start").code == 0
+    assert sum("configuration" in ran.argv for ran in guard.machine.children.ran) == 1
+
+
 def test_refused_start_leaves_no_state_file(guard: GuardNode) -> None:
     turn_off_stonith(guard)
     assert guard.start().code == 5

@@ -67,12 +67,12 @@ def start(call: Call, machine: Machine) -> None:
     state_file, configuration = StateFile(machine, DIRECTORY, call.resource), None
     if call.in_cluster:
         # 40 % of the time for each of two queries, and 20 % for the disks and the state file.
-        warning = stonith.require_start_allowed(machine, node=call.node, resource=call.resource,
+        checked = stonith.require_start_allowed(machine, node=call.node, resource=call.resource,
                                                 manual_node=call.parameters["manual_node"],
-                                                timeout=min(QUERY_TIMEOUT, call.time_left() * 0.4))
-        if warning is not None:
-            call.log.warning(str(warning))
-        configuration = _read_configuration(call, machine)
+                                                timeout=min(QUERY_TIMEOUT, call.time_left() * 0.4),
+                                                warn=call.log.warning)
+        configuration = (_read_configuration(call, machine) if checked is None
+                         else checked.on(call.node))
         _wait_for_watchdogs(call, machine, configuration)
         held_message = _unmount_stray_mounts(call, machine, configuration)
         if held_message:

@@ -18,7 +18,7 @@ middle of the night.
 from __future__ import annotations
 
 import shlex
-from typing import Mapping, NamedTuple
+from typing import Callable, Mapping, NamedTuple
 
 from mailha.cluster import devices, pacemaker, quorum
 from mailha.cluster.cib import (Cib, boolean, find, name_in_force, property_command,
@@ -62,18 +62,21 @@ class FencingVerdict(NamedTuple):
 
 
 def require_start_allowed(machine: Machine, *, node: str, manual_node: str, resource: str,
-                          timeout: float
-                          ) -> errors.Degraded | None:
-    """Check and record whether this node may start. Return a warning about fencing, or None.
+                          timeout: float, warn: Callable[[str], None]) -> Cib | None:
+    """Check and record whether this node may start.
 
     node: this node's name in the cluster (OCF_RESKEY_CRM_meta_on_node).
     manual_node: the value of that parameter; empty if it is not set.
     resource: the resource to start.
     timeout: the timeout for each query of the CIB or the fencer, in seconds.
+    warn: receives a fencing problem that does not prevent the start.
+
+    Returns the configuration that it has checked, or None if it has used the recorded result.
 
     Raises errors.NotAllowedHere if the node is not allowed to start the resource.
     Raises errors.Failed if Pacemaker does not answer and no result has been recorded since boot.
     """
+    configuration: Cib | None
     try:
         configuration = read(machine, timeout)
         deadline = machine.clock.monotonic() + timeout
@@ -87,11 +90,13 @@ def require_start_allowed(machine: Machine, *, node: str, manual_node: str, reso
             raise errors.Failed(
                 f"cannot check whether STONITH protects this cluster: {error.reason}, and no "
                 "result was recorded since this node booted", remedy=error.remedy) from None
-        result = recorded
+        configuration, result = None, recorded
     else:
         _save_result(machine, result)
     require_allowed(result, node=node, manual_node=manual_node)
-    return result.warning
+    if result.warning is not None:
+        warn(str(result.warning))
+    return configuration
 
 
 def require_allowed(result: FencingVerdict, *, node: str, manual_node: str) -> None:

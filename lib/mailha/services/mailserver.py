@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Mapping
 
 from mailha.agent.declaration import Call
+from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import banners, causes
@@ -29,6 +30,7 @@ class MailServer:
     deadline: when the action must return, according to machine.clock.
     begin: when the start action began to launch services, in seconds since 1970. Older log lines
         do not belong to this start.
+    checked_cib: the cluster's configuration, if the start action has read it to check fencing.
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
@@ -36,6 +38,7 @@ class MailServer:
         self.machine = machine
         self.deadline = machine.clock.monotonic() + call.time_left()
         self.begin = 0.0
+        self.checked_cib: Cib | None = None
 
     # Services
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from mailha.agent.declaration import Call
 from mailha.cluster import stonith
+from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import data, flush_request, guards, health, records
@@ -66,25 +67,23 @@ def _require_single_node(server: MailServer) -> None:
         raise errors.WrongParameter(
             f"the resource is in a clone of {clone_max} instances, and two servers would destroy "
             "the data", remedy="remove it from the clone, or set clone-max=1")
-    require_fencing(call, server.machine)
+    server.checked_cib = require_fencing(call, server.machine)
 
 
-def require_fencing(call: Call, machine: Machine) -> None:
+def require_fencing(call: Call, machine: Machine) -> Cib | None:
     """Raise errors.NotAllowedHere unless STONITH, 'require_stonith' or 'manual_node' allow a start.
 
-    Raises errors.Failed if that is unknown.
+    Raises errors.Failed if that is unknown. Returns the cluster's configuration if it was read.
     """
     if not call.parameters["require_stonith"]:
-        return
+        return None
     if not call.in_cluster:
         call.log.info("called by hand, so there is no automatic failover: STONITH is not checked")
-        return
-    warning = stonith.require_start_allowed(machine, node=call.node, resource=call.resource,
-                                            manual_node=call.parameters["manual_node"],
-                                            timeout=min(CIB_TIMEOUT,
-                                                        call.time_left() * SHARE_OF_CIB))
-    if warning is not None:
-        call.log.warning(str(warning))
+        return None
+    return stonith.require_start_allowed(machine, node=call.node, resource=call.resource,
+                                         manual_node=call.parameters["manual_node"],
+                                         timeout=min(CIB_TIMEOUT, call.time_left() * SHARE_OF_CIB),
+                                         warn=call.log.warning)
 
 
 def _read_record(server: MailServer) -> Group | None:

@@ -70,8 +70,9 @@ class Dovecot(MailServer):
         """The mount point of the mail disk; "" outside a cluster, or if it is unknown."""
         if not self.call.in_cluster:
             return ""
+        timeout = min(CIB_TIMEOUT, self.call.time_left() / 4)
         try:
-            configuration = cib.read(self.machine, min(CIB_TIMEOUT, self.call.time_left() / 4))
+            configuration = self.checked_cib or cib.read(self.machine, timeout)
         except errors.Failed as error:
             self.call.log.warning(f"cannot check which Dovecot last ran on this data: {error}")
             return ""
