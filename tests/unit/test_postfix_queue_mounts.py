@@ -3,6 +3,7 @@
 
 import os
 import socket
+from unittest.mock import Mock
 
 import pytest
 from fake_agent_machine import run_agents_on
@@ -104,6 +105,13 @@ def test_node_without_postfix_is_banned_before_its_messages_move(node, load):
     node.unit.load = load
     node.queue_message("maildrop")
     assert node.call("start") == 5 and not node.shared.exists()
+
+
+def test_each_action_looks_up_the_name_of_the_unit_once(node):
+    node.machine.systemd = Mock(wraps=node.machine.systemd)
+    assert node.call("start") == 0 and node.call("stop") == 0
+    queries = [query.args[0] for query in node.machine.systemd.units.call_args_list]
+    assert queries.count([agent.INSTANCE, agent.PLAIN]) == 2
 
 
 def mount_by_fstab(node):

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import shlex
+from functools import cached_property
 from typing import Mapping, Sequence
 
 from mailha.agent.declaration import Agent, Parameter
@@ -37,11 +38,15 @@ class Postfix(MailServer):
 
     _is_check_postponed = False
 
+    @cached_property
+    def _units(self) -> dict[str, Unit]:
+        """INSTANCE and PLAIN as they were when the action began. Raises SystemdUnavailable."""
+        return self.machine.systemd.units([INSTANCE, PLAIN], timeout=self.call.time_left() / 4)
+
     def bare_group(self) -> Group:
         """Return a group with Postfix's unit as its only service, without reading main.cf."""
         try:
-            unit = unit_name(self.machine.systemd.units([INSTANCE, PLAIN],
-                                                        timeout=self.call.time_left() / 4))
+            unit = unit_name(self._units)
         except SystemdUnavailable:
             unit = PLAIN
         return self._group(unit, DEFAULT_QUEUE)
@@ -50,7 +55,7 @@ class Postfix(MailServer):
         """Return the service group to start. Raises an error if Postfix cannot run on this node."""
         group = self.bare_group()
         unit = group.services[0].unit
-        state = self.machine.systemd.units([unit], timeout=self.call.time_left() / 4)[unit]
+        state = self._units[unit]
         if state.load in ("masked", "not-found"):
             raise errors.NotInstalled(
                 f"the unit {unit} is {state.load} on this node",
