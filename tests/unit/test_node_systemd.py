@@ -20,6 +20,7 @@ ActiveState=active
 SubState=running
 Job=7
 ControlGroup=/system.slice/mariadb.service
+ExecStartPre={ path=install ; argv[]=install -d /run/x ; ignore_errors=no ; pid=0 ; status=0/0 }
 ExecStart={ path=/bin/sh ; argv[]=/bin/sh -c a=b ; ignore_errors=no ; pid=0 ; status=0/0 }
 ExecStart={ path=/usr/sbin/mariadbd ; argv[]=@mysqld -u x ; ignore_errors=no ; pid=4 ; status=0/0 }
 FragmentPath=/lib/systemd/system/mariadb.service
@@ -71,6 +72,7 @@ def test_units_are_returned_under_the_requested_names(
     mariadb = units["mysql.service"]
     assert (mariadb.name, mariadb.active, mariadb.job) == ("mariadb.service", "active", "stop")
     assert mariadb.commands == [["/bin/sh", "-c", "a=b"], ["/usr/sbin/mariadbd", "-u", "x"]]
+    assert mariadb.commands_before == [["install", "-d", "/run/x"]]
     assert mariadb.files == ["/lib/systemd/system/mariadb.service", "/etc/a.conf", "/etc/b.conf"]
     assert (mariadb.outdated, mariadb.enabled, mariadb.restart, mariadb.stop_timeout) == (
         True, "enabled", "no", "15min")

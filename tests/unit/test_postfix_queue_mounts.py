@@ -12,7 +12,7 @@ from fake_mounts import FakeMounts
 
 from mailha.agent import run
 from mailha.node.commands import ChildResult
-from mailha.products.postfix import agent, ownership, queue
+from mailha.products.postfix import agent, integrity, ownership, queue
 from mailha.services.contents import REHEARSAL
 
 FILTER = "opendkim.service"
@@ -112,6 +112,25 @@ def test_each_action_looks_up_the_name_of_the_unit_once(node):
     assert node.call("start") == 0 and node.call("stop") == 0
     queries = [query.args[0] for query in node.machine.systemd.units.call_args_list]
     assert queries.count([agent.INSTANCE, agent.PLAIN]) == 2
+
+
+@pytest.mark.parametrize(
+    "commands, later_checks",
+    [
+        ([], 1),
+        ([["/usr/lib/postfix/configure-instance.sh", "-"]], 1),
+        ([["postfix", "-c", "/etc/postfix-out", "check"]], 1),
+        ([["postfix", "check"]], 0),
+        ([["/bin/true"], ["/usr/sbin/postfix", "check"]], 0),
+    ],
+)
+def test_check_follows_the_start_unless_the_unit_has_run_it(
+    node, monkeypatch, commands, later_checks
+):
+    monkeypatch.setattr(integrity, "postpone_check", lambda *arguments: True)
+    node.unit.properties["commands_before"] = commands
+    assert node.call("start") == 0
+    assert sum(ran.argv[0] == "systemd-run" for ran in node.machine.children.ran) == later_checks
 
 
 def mount_by_fstab(node):

@@ -58,6 +58,7 @@ class Unit(NamedTuple):
     condition, assertion: True if the conditions and assertions held at the last start.
     result: the result of the last run; "success" unless it failed.
     kind, pid_file, user, group: Type=, PIDFile=, User= and Group= of a service.
+    commands_before: like `commands`, for ExecStartPre=.
     """
 
     name: str
@@ -79,6 +80,7 @@ class Unit(NamedTuple):
     pid_file: str = ""
     user: str = ""
     group: str = ""
+    commands_before: Sequence[Sequence[str]] = ()
 
     @property
     def is_wrapper(self) -> bool:
@@ -90,7 +92,7 @@ class Unit(NamedTuple):
 _PROPERTIES = ("Id", "LoadState", "ActiveState", "SubState", "Job", "ControlGroup", "ExecStart",
                "FragmentPath", "DropInPaths", "NeedDaemonReload", "UnitFileState", "Restart",
                "TimeoutStopUSec", "ConditionResult", "AssertResult", "Result", "Type", "PIDFile",
-               "User", "Group")
+               "User", "Group", "ExecStartPre")
 
 
 class Systemd:
@@ -282,11 +284,13 @@ def _parse_unit(name: str, properties: dict[str, list[str]], job: str) -> Unit:
     def value(key: str, default: str = "") -> str:
         return properties.get(key, [""])[0] or default
 
-    commands = [command.groups() for line in properties.get("ExecStart", ())
-                for command in re.finditer(r"\{ path=(.*?) ; argv\[\]=(.*?) ; ", line)]
+    def commands(key: str) -> list[list[str]]:
+        found = re.findall(r"\{ path=(.*?) ; argv\[\]=(.*?) ; ", "\n".join(properties.get(key, ())))
+        return [[path, *arguments.split(" ")[1:]] for path, arguments in found]
+
     return Unit(value("Id", name), value("LoadState"), value("ActiveState"), value("SubState"), job,
                 value("ControlGroup"),
-                commands=[[path, *arguments.split(" ")[1:]] for path, arguments in commands],
+                commands=commands("ExecStart"), commands_before=commands("ExecStartPre"),
                 files=[*value("FragmentPath").split(), *value("DropInPaths").split()],
                 outdated=value("NeedDaemonReload") == "yes", enabled=value("UnitFileState"),
                 restart=value("Restart", "no"), stop_timeout=value("TimeoutStopUSec", "infinity"),

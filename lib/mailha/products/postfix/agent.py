@@ -91,7 +91,9 @@ class Postfix(MailServer):
                                    "--job-mode=ignore-dependencies"],
                                   timeout=timeout, accept=(0, 5))
         queue.mount(self.machine, shared_queue, local_queue, timeout)
-        self._is_check_postponed = integrity.postpone_check(self.machine, local_queue, timeout / 4)
+        if not integrity.is_checked_by(self._units[group.services[0].unit]):
+            self._is_check_postponed = integrity.postpone_check(self.machine, local_queue,
+                                                                timeout / 4)
 
     def after_start(self, group: Group) -> None:
         """Start postfix.service so that 'systemctl reload postfix' works; certbot relies on it."""

@@ -14,6 +14,7 @@ import re
 
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
+from mailha.node.systemd import Unit
 from mailha.products.postfix import queue_files
 from mailha.products.postfix.ownership import MAILDROP, MESSAGES
 
@@ -46,6 +47,14 @@ def rename_copied_messages(machine: Machine, timeout: float) -> None:
         # A large queue takes long, so do not read it twice without need.
         if machine.children.run(["postconf", "-h", "maillog_file"], timeout=timeout).stdout.strip():
             machine.children.run(["postsuper"], timeout=timeout)
+
+
+def is_checked_by(unit: Unit) -> bool:
+    """Return True if the unit runs the check before each start, as it does from Debian 13 on."""
+    return any(
+        [os.path.basename(program), *arguments] == ["postfix", "check"]
+        for program, *arguments in unit.commands_before
+    )
 
 
 def postpone_check(machine: Machine, queue: str, timeout: float) -> bool:
