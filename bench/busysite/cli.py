@@ -8,19 +8,21 @@ import resource
 
 from busysite import deliveries, load, users
 from failovertime import cli, report, rounds
+from failovertime.sites import SUITE
 from sidebyside import command, machine
 
 DESCRIPTION = """\
 Measure a busy site with Postfix and Dovecot, in a pair made by 'mailha setup' and in the same site
 built by hand: the deliveries per second, the bytes written, the seconds without mail under load,
 and what waiting mail programs notice. At the end, the pair built by hand gets the faults again with
-ocf:heartbeat:portblock. It takes about an hour. The exit code is 0 if all targets are met, 1 if
-not, and 2 if nothing could be measured."""
+ocf:heartbeat:portblock. It takes about an hour. The nodes have Debian 12; LAB_SUITE=forky in the
+environment chooses Debian testing. The exit code is 0 if all targets are met, 1 if not, and 2 if
+nothing could be measured."""
 
 
 def run(options: argparse.Namespace) -> int:
     """Print the figures; return the exit code."""
-    print(machine.describe(), flush=True)
+    print(machine.describe_with_nodes(SUITE), flush=True)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     with cli.both_pairs(load.SITE, options.token) as pairs:

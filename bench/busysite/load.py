@@ -6,13 +6,29 @@ from __future__ import annotations
 from dataclasses import replace
 
 from failovertime.pairs import NotMeasured, Pair
-from failovertime.sites import POWER_CUT, SITES, SWITCHOVER
+from failovertime.sites import (
+    IS_BEFORE_DEBIAN_13,
+    PACEMAKER_3_TARGETS,
+    POWER_CUT,
+    SITES,
+    SWITCHOVER,
+)
 from mailserver.pairs import sh
-from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
+from mailserver.sites import FOR_TOWN, PASSWORD, POSTFIX_UNIT, SHOP
 
 USERS = 2000
 SESSIONS = 1000
 DEFERRED = 50_000
+
+_PLAIN_LOGINS = (
+    "disable_plaintext_auth = no" if IS_BEFORE_DEBIAN_13 else "auth_allow_cleartext = yes"
+)
+
+_PACEMAKER_2_TARGETS = {
+    (POWER_CUT, "SMTP"): 0.65,
+    (SWITCHOVER, "SMTP"): 1.0,
+    (SWITCHOVER, "IMAP"): 1.25,
+}
 
 _SCRIPT = f"""
 {SHOP}
@@ -21,7 +37,7 @@ for user in $(seq -f user%g {USERS}); do
     echo "$user@shop.example x" >&4
 done 3>>/etc/dovecot/users 4>>/etc/postfix/mailboxes
 cat >>/etc/dovecot/local.conf <<END
-disable_plaintext_auth = no
+{_PLAIN_LOGINS}
 default_client_limit = {8 * SESSIONS}
 service imap-login {{
   process_limit = {2 * SESSIONS}
@@ -32,7 +48,7 @@ service imap {{
 END
 # Outgoing mail stays in the queue, and is not retried during the benchmark.
 postconf -e defer_transports=smtp minimal_backoff_time=4000s in_flow_delay=0
-systemctl restart dovecot postfix@-
+systemctl restart dovecot {POSTFIX_UNIT}
 """
 
 SITE = replace(
@@ -41,7 +57,7 @@ SITE = replace(
     archive=replace(FOR_TOWN, name="busy", packages=(*FOR_TOWN.packages, "iptables")),
     script=_SCRIPT,
     mebibytes=6144,
-    targets={(POWER_CUT, "SMTP"): 0.65, (SWITCHOVER, "SMTP"): 1.0, (SWITCHOVER, "IMAP"): 1.25},
+    targets=_PACEMAKER_2_TARGETS if IS_BEFORE_DEBIAN_13 else PACEMAKER_3_TARGETS,
 )
 
 WAIT_FOR_QUEUE = """

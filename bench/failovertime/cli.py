@@ -14,15 +14,16 @@ from failover.cluster import NotInTime
 from failover.mailboxes import Refused
 from failovertime import drbd, report, rounds
 from failovertime.pairs import ByHand, BySetup, NotMeasured
-from failovertime.sites import SITES, Site
+from failovertime.sites import SITES, SUITE, Site
 from sidebyside import command, machine
 from twonode.lab import LabError
 
 DESCRIPTION = """\
 Measure the seconds without mail after a fault, in a pair made by 'mailha setup' and in the same
 site built by hand. Both pairs run at the same time, and get each fault in turn. Each site takes
-10 to 20 minutes. With DRBD, the pairs run one after the other, which takes much longer. The exit
-code is 0 if all targets are met, 1 if not, and 2 if nothing could be measured."""
+10 to 20 minutes. With DRBD, the pairs run one after the other, which takes much longer. The nodes
+have Debian 12; for the site 'dovecot', LAB_SUITE=forky in the environment chooses Debian testing.
+The exit code is 0 if all targets are met, 1 if not, and 2 if nothing could be measured."""
 
 
 @contextlib.contextmanager
@@ -61,7 +62,7 @@ def measure(site: Site, options: argparse.Namespace) -> bool:
 
 def run(options: argparse.Namespace) -> int:
     """Measure the chosen sites; return the exit code."""
-    print(machine.describe(), flush=True)
+    print(machine.describe_with_nodes(SUITE), flush=True)
     return 0 if all([measure(SITES[name], options) for name in options.site or SITES]) else 1
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from failover import configuration
 from failover.cluster import parse, wait_for
 from failover.watchdogs import NODES, WITNESS
-from failovertime.sites import Site
+from failovertime.sites import SUITE, Site
 from mailserver import pairs
 from mailserver.pairs import ADDRESS, SETUP, sh
 from mailserver.sites import INSTALL
@@ -103,7 +103,7 @@ class BySetup(Pair):
         self.lab = pairs.machines(
             name, site.archive, site.mebibytes, disks=site.disks, provision=site.provision,
             post_seconds=FIRMWARE, watchdogs=NODES if site.has_watchdog else (),
-            witness=WITNESS if site.has_watchdog else "", kind=self.kind)
+            witness=WITNESS if site.has_watchdog else "", kind=self.kind, suite=SUITE)
 
     def build(self) -> None:
         """Call setup until it has finished: the tests of BMC and watchdog restart alice."""
@@ -162,7 +162,7 @@ class ByHand(Pair):
         super().__init__(site, token)
         self.lab = self.kind(
             name, disks={"mail": site.mebibytes, **site.disks}, layers=(site.archive,),
-            post_seconds=FIRMWARE,
+            post_seconds=FIRMWARE, suite=SUITE,
             provision=[configuration.install_secret, self._set_token, *site.provision])
 
     def _set_token(self, node: str, disk: Path) -> None:

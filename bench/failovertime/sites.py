@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass, field, replace
 from typing import Mapping, NamedTuple, Sequence
 
@@ -14,6 +15,16 @@ from twonode.lab import Provision
 from twonode.layer import Recipe
 
 POWER_CUT, PULLED_PLUG, SWITCHOVER = "power cut", "pulled plug", "switchover"
+
+SUITE = os.environ.get("LAB_SUITE", "bookworm")
+"""The Debian release of both pairs."""
+
+IS_BEFORE_DEBIAN_13 = SUITE in ("bullseye", "bookworm")
+"""True with Pacemaker 2, which needs two seconds to start or stop a systemd resource."""
+
+PACEMAKER_3_TARGETS = {(POWER_CUT, "SMTP"): 0.6, (SWITCHOVER, "SMTP"): 1.5}
+
+_POSTFIX_UNIT = "postfix@-" if IS_BEFORE_DEBIAN_13 else "postfix"
 
 
 class Account(NamedTuple):
@@ -59,8 +70,9 @@ _ANNA = Account("anna@shop.example", "anna@shop.example", sites.PASSWORD)
 
 _DOVECOT = Site(
     "Dovecot, Postfix", sites.FOR_WITNESSED_TOWN, sites.SHOP, _ANNA,
-    ("/var/vmail", "/var/spool/postfix"), ("dovecot", "postfix@-"),
-    {(POWER_CUT, "SMTP"): 0.75, (SWITCHOVER, "SMTP"): 0.75, (SWITCHOVER, "IMAP"): 1.45})
+    ("/var/vmail", "/var/spool/postfix"), ("dovecot", _POSTFIX_UNIT),
+    {(POWER_CUT, "SMTP"): 0.75, (SWITCHOVER, "SMTP"): 0.75, (SWITCHOVER, "IMAP"): 1.45}
+    if IS_BEFORE_DEBIAN_13 else PACEMAKER_3_TARGETS)
 
 SITES = {
     "dovecot": _DOVECOT,
@@ -76,7 +88,7 @@ SITES = {
         "Kopano (stand-in)", POSTFIX, single.SCRIPT,
         Account(USERS[0].email, USERS[0].login, USERS[0].password),
         ("/var/lib/kopano", "/var/lib/mysql", "/var/spool/postfix"),
-        ("mariadb", "kopano-server", "kopano-dagent", "kopano-gateway", "postfix@-",
+        ("mariadb", "kopano-server", "kopano-dagent", "kopano-gateway", _POSTFIX_UNIT,
          "kopano-spooler", "kopano-ical", "kopano-monitor"), _NO_SLOWER,
-        provision=[single.provisioner("bookworm")], disks=single.DISKS),
+        provision=[single.provisioner(SUITE)], disks=single.DISKS),
 }
