@@ -13,7 +13,6 @@ import math
 import statistics
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, Iterator, Sequence
 
 from busysite import load
@@ -22,7 +21,7 @@ from failovertime.report import Results
 from failovertime.rounds import Returns, Run
 from mailserver.pairs import ADDRESS, sh
 from mailserver.sites import PASSWORD
-from sidebyside import command
+from sidebyside import command, ending
 from sidebyside.table import render
 
 TARGET = 1.0
@@ -52,18 +51,18 @@ def waiting(pair: Pair) -> Iterator[Returns]:
         with pair.lab.network():
             asyncio.run(_run_programs(pair, returns, ready, end))
 
-    with ThreadPoolExecutor() as pool:
-        programs = pool.submit(run)
-        try:
-            while not ready.wait(1):
-                if programs.done():
-                    raise NotMeasured(f"the sessions do not open: {programs.exception()!r}")
-            yield returns
-            deadline = time.monotonic() + PATIENCE
-            while len(returns.times) < load.SESSIONS and time.monotonic() < deadline:
-                time.sleep(0.5)
-        finally:
-            end.set()
+    programs = ending.in_background(run)
+    try:
+        while not ready.wait(1):
+            if programs.done():
+                raise NotMeasured(f"the sessions do not open: {programs.exception()!r}")
+        yield returns
+        deadline = time.monotonic() + PATIENCE
+        while len(returns.times) < load.SESSIONS and time.monotonic() < deadline:
+            time.sleep(0.5)
+    finally:
+        end.set()
+    programs.result()
 
 
 async def _run_programs(

@@ -7,7 +7,6 @@ import argparse
 import contextlib
 import os
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, Iterator
 
 from failover.cluster import NotInTime
@@ -15,7 +14,7 @@ from failover.mailboxes import Refused
 from failovertime import drbd, report, rounds
 from failovertime.pairs import ByHand, BySetup, NotMeasured
 from failovertime.sites import SITES, SUITE, Site
-from sidebyside import command, machine
+from sidebyside import command, ending, machine
 from twonode.lab import LabError
 
 DESCRIPTION = """\
@@ -30,15 +29,14 @@ The exit code is 0 if all targets are met, 1 if not, and 2 if nothing could be m
 def both_pairs(site: Site, token: int) -> Iterator[tuple[BySetup, ByHand]]:
     """Build the site by setup and by hand, and remove both pairs at the end."""
     pairs = BySetup(f"fs{os.getpid()}", site, token), ByHand(f"fh{os.getpid()}", site, token)
-    with ThreadPoolExecutor() as pool:
-        try:
-            command.say(f"{site.title}: building both pairs")
-            for building in [pool.submit(pair.build) for pair in pairs]:
-                building.result()
-            yield pairs
-        finally:
-            for pair in pairs:
-                pair.lab.down()
+    command.say(f"{site.title}: building both pairs")
+    with contextlib.ExitStack() as labs:
+        for pair in pairs:
+            labs.callback(pair.lab.down)
+            pair.lab.up(wait=False)
+        for building in [ending.in_background(pair.build) for pair in pairs]:
+            building.result()
+        yield pairs
 
 
 def print_results(site: Site, results: report.Results, options: argparse.Namespace) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 from failover import mail
 from failover.cluster import wait_for
@@ -16,7 +15,7 @@ from failovertime.report import Results
 from failovertime.sites import Site
 from mailserver import pairs
 from mailserver.pairs import sh
-from sidebyside import command
+from sidebyside import command, ending
 from twonode.kernels import Kernels
 from twonode.plan import INTERCONNECT
 
@@ -82,10 +81,9 @@ class DrbdByHand(OnDrbd, ByHand):
     def build(self) -> None:
         """Install the site on both nodes, link its data to the mirror, and load the resources."""
         lab, first = self.lab, NODES[0]
-        lab.up(wait=False)
         self._wait_for_boot()
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(self._install, NODES))
+        for installation in [ending.in_background(self._install, node) for node in NODES]:
+            installation.result()
         sh(lab, first, "drbdadm wait-connect mail; drbdadm new-current-uuid --clear-bitmap mail")
         sh(lab, first, f"drbdadm primary mail; mkfs.ext4 -q {self.device}")
         for node in NODES:
@@ -116,6 +114,7 @@ def measure(site: Site, runs: int) -> Results:
         try:
             mail.ANSWER_LIMIT = TOKEN  # longer than a slow reply, and shorter than any failover
             command.say(f"{site.title}: building the pair ({pair.title})")
+            pair.lab.up(wait=False)
             pair.build()
             results.update(rounds.measure([pair], runs))
         finally:

@@ -57,7 +57,7 @@ class Pair(abc.ABC):
 
     @abc.abstractmethod
     def build(self) -> None:
-        """Boot the machines, install the site, and make the cluster."""
+        """Install the site, and make the cluster. The lab is up, but may still be booting."""
 
     @abc.abstractmethod
     def switch_over(self, active: str) -> None:
@@ -111,7 +111,6 @@ class BySetup(Pair):
         if self.site.has_watchdog:
             answers += ["watchdog: witness", f"witness: {WITNESS}", "reset.alice: yes",
                         "reset.bob: yes"]
-        lab.up(wait=False)
         self._install(answers)
         if "nftables" in self.site.archive.packages:        # as in Debian's standard system
             for node in NODES:
@@ -171,7 +170,7 @@ class ByHand(Pair):
 
     def build(self) -> None:
         """Install the site on both nodes, link its data to the shared disk, and load the group."""
-        self.lab.up()
+        self.lab.wait_online()
         for node in NODES:
             sh(self.lab, node, self.site.script)
             self._link_data(node)

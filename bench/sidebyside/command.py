@@ -23,12 +23,8 @@ def perform(parser: argparse.ArgumentParser, argv: Optional[Sequence[str]], need
     if findings:
         print(f"this machine cannot run {needs}:\n  " + "\n  ".join(findings), file=sys.stderr)
         return 2
-    ending.raise_on_signals()
     try:
-        return run(options)
-    except ending.Ended as ended:
-        print(f"bench/{parser.prog}: {ended}", file=sys.stderr)
-        return ended.code
+        return ending.run_until_signal(parser.prog, lambda: run(options))
     except errors as error:
         print(f"bench/{parser.prog}: {error}", file=sys.stderr)
         return 2

@@ -4,7 +4,12 @@
 from __future__ import annotations
 
 import signal
-from typing import NoReturn
+import sys
+import threading
+from concurrent.futures import Future
+from typing import Callable, NoReturn, TypeVar
+
+Result = TypeVar("Result")
 
 ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -20,16 +25,42 @@ class Ended(BaseException):
         self.code = 128 + number
 
 
-def raise_on_signals() -> None:
-    """Raise Ended at the first signal, which unwinds every context, and ignore later signals."""
+def run_until_signal(name: str, benchmark: Callable[[], int]) -> int:
+    """Run a benchmark, and return its exit code, or that of the signal that has ended it.
+
+    The first signal raises Ended, which unwinds every context. Later signals are ignored.
+    """
     for number in ENDING_SIGNALS:
         signal.signal(number, _end)
+    try:
+        return benchmark()
+    except Ended as ended:
+        print(f"bench/{name}: {ended}", file=sys.stderr)
+        return ended.code
 
 
 def ignore_signals() -> None:
     """Ignore signals, so that none interrupts the cleanup."""
     for number in ENDING_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
+
+
+def in_background(function: Callable[..., Result], *arguments: object) -> Future[Result]:
+    """Call a function in a thread that does not delay the exit.
+
+    Only the main thread gets Ended, and a ThreadPoolExecutor would then wait for its threads. The
+    function must not start a lab, because it could do that after the cleanup.
+    """
+    future: Future[Result] = Future()
+
+    def call() -> None:
+        try:
+            future.set_result(function(*arguments))
+        except BaseException as error:
+            future.set_exception(error)
+
+    threading.Thread(target=call, daemon=True).start()
+    return future
 
 
 def _end(number: int, frame: object) -> NoReturn:

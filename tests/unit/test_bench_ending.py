@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""One signal ends a benchmark and removes its labs, whatever its threads are doing."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+
+PROGRAM = """
+import argparse, contextlib, os, sys, threading
+from busysite import load, users
+from failovertime import cli, pairs
+from twonode import preflight
+from twonode.lab import Lab
+
+def hang(*arguments):
+    os.write(1, b"hanging\\n")
+    threading.Event().wait()
+
+preflight.check = list
+Lab.up = lambda lab, **options: None
+Lab.down = lambda lab: os.write(1, b"removed\\n")
+Lab.network = contextlib.nullcontext
+pairs.BySetup.build = pairs.ByHand.build = {build}
+users._begin_idle = hang
+
+def run(options):
+    with cli.both_pairs(load.SITE, 3) as both, users.waiting(both[0]):
+        return 0
+
+sys.exit(cli.perform(argparse.ArgumentParser(), run))
+"""
+
+
+@pytest.mark.parametrize(
+    "build, number",
+    [("hang", signal.SIGINT), ("lambda pair: None", signal.SIGTERM)],
+    ids=["while the pairs are built", "while asyncio runs"],
+)
+def test_benchmark_does_not_outlive_the_first_signal(build, number):
+    path = os.pathsep.join(str(ROOT / part) for part in ("bench", "lab", "lib"))
+    argv = [sys.executable, "-c", PROGRAM.format(build=build)]
+    environment = {**os.environ, "PYTHONPATH": path}
+    with subprocess.Popen(argv, env=environment, stdout=subprocess.PIPE, text=True) as benchmark:
+        try:
+            assert benchmark.stdout.readline() == "hanging\n"
+            benchmark.send_signal(number)
+            assert benchmark.wait(timeout=60) == 128 + number
+        finally:
+            benchmark.kill()
+        assert benchmark.stdout.read().count("removed") == 2
