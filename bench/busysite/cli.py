@@ -8,8 +8,7 @@ import resource
 
 from busysite import deliveries, load, users
 from failovertime import cli, report, rounds
-from failovertime.sites import SUITE
-from sidebyside import command, machine
+from sidebyside import command
 
 DESCRIPTION = """\
 Measure a busy site with Postfix and Dovecot, in a pair made by 'mailha setup' and in the same site
@@ -22,7 +21,6 @@ nothing could be measured."""
 
 def run(options: argparse.Namespace) -> int:
     """Print the figures; return the exit code."""
-    print(machine.describe_with_nodes(SUITE), flush=True)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     with cli.both_pairs(load.SITE, options.token) as pairs:

@@ -14,7 +14,7 @@ from failover.mailboxes import Refused
 from failovertime import drbd, report, rounds
 from failovertime.pairs import ByHand, BySetup, NotMeasured
 from failovertime.sites import SITES, SUITE, Site
-from sidebyside import command, ending, machine
+from sidebyside import command, ending
 from twonode.lab import LabError
 
 DESCRIPTION = """\
@@ -60,7 +60,6 @@ def measure(site: Site, options: argparse.Namespace) -> bool:
 
 def run(options: argparse.Namespace) -> int:
     """Measure the chosen sites; return the exit code."""
-    print(machine.describe_with_nodes(SUITE), flush=True)
     return 0 if all([measure(SITES[name], options) for name in options.site or SITES]) else 1
 
 
@@ -80,5 +79,5 @@ def perform(parser: argparse.ArgumentParser, benchmark: Callable[[argparse.Names
                         help="Corosync's token in both pairs (default 3)")
     parser.add_argument("--timeline", action="store_true",
                         help="also show when each resource has stopped and started")
-    return command.perform(parser, None, "the lab", (
-        NotMeasured, NotInTime, Refused, LabError, subprocess.SubprocessError, OSError), benchmark)
+    errors = (NotMeasured, NotInTime, Refused, LabError, subprocess.SubprocessError, OSError)
+    return command.perform(parser, None, "the lab", errors, benchmark, SUITE)

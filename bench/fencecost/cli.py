@@ -36,7 +36,7 @@ def parser() -> argparse.ArgumentParser:
 
 def main(argv: Optional[Sequence[str]] = None) -> int:
     """Measure, print, and return the exit code: 0 targets met, 1 not met, 2 not measured."""
-    return command.perform(parser(), argv, "a sandbox", KNOWN_ERRORS, _run)
+    return command.perform(parser(), argv, "a sandbox", KNOWN_ERRORS, _run, stage.SUITE)
 
 
 def _run(options: argparse.Namespace) -> int:
@@ -45,11 +45,11 @@ def _run(options: argparse.Namespace) -> int:
         results = rounds.run(place, contestants.ALL, options.rounds, command.say)
         load = [before, os.getloadavg()[0]]
         left = place.sessions_left()
-    measured, described = list(results.values()), [machine.describe(), *facts]
+    measured, described = list(results.values()), [machine.describe_lab(stage.SUITE), *facts]
     verdicts = promises.judge(results, left)
     if options.json:
         options.json.write_text(report.as_json(measured, verdicts, described, load))
     print("\n".join([
-        *described, f"{options.rounds} rounds, load {load[0]:.1f} before and {load[1]:.1f} after",
+        *facts, f"{options.rounds} rounds, load {load[0]:.1f} before and {load[1]:.1f} after",
         "", report.table(measured), "", *report.verdict_lines(verdicts)]))
     return 0 if all(verdict.met for verdict in verdicts) else 1

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Iterator, Optional, Sequence, Tuple
 
 from kopano.provision import ProvisionFailed
-from sidebyside import command, ending
+from sidebyside import command, ending, machine
 from twonode import boot, image, launcher
 from twonode.lab import Lab, LabError
 from twonode.layer import LayerFailed
@@ -44,7 +44,7 @@ def parser() -> argparse.ArgumentParser:
 
 def main(argv: Optional[Sequence[str]] = None) -> int:
     """Measure, print, and return the exit code: 0 target met, 1 not met, 2 not measured."""
-    return command.perform(parser(), argv, "a lab", KNOWN_ERRORS, _run)
+    return command.perform(parser(), argv, "a lab", KNOWN_ERRORS, _run, node.SUITE)
 
 
 @contextmanager
@@ -65,7 +65,7 @@ def _stage(product: str) -> "Iterator[Tuple[Lab, contestants.Field]]":
 
 def _run(options: argparse.Namespace) -> int:
     with _stage(options.product) as (lab, field):
-        machine = node.describe(lab)
+        software = node.describe(lab)
         before = os.getloadavg()[0]
         with node.meter(lab) as meter:
             results = rounds.run(lab, meter, field.contestants, options.rounds, command.say)
@@ -76,8 +76,9 @@ def _run(options: argparse.Namespace) -> int:
                          for contestant in group]
                         for group in (field.promised, field.compared))
     if options.json:
-        options.json.write_text(report.as_json(list(results.values()), judged, machine, load))
+        described = [machine.describe_lab(node.SUITE), software]
+        options.json.write_text(report.as_json(list(results.values()), judged, described, load))
     print("\n".join([
-        *machine, f"{options.rounds} rounds, load {load[0]:.1f} before and {load[1]:.1f} after", "",
+        software, f"{options.rounds} rounds, load {load[0]:.1f} before and {load[1]:.1f} after", "",
         report.table(list(results.values()), filesystem), "", *report.verdicts(judged, compared)]))
     return 0 if all(verdict.met for verdict in judged) else 1

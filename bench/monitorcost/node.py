@@ -15,10 +15,9 @@ import shutil
 import subprocess
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Callable, Dict, Iterator, List
+from typing import Any, Callable, Dict, Iterator
 
 from kopano import provision
-from sidebyside import machine
 from twonode import image, layer, plan
 from twonode.enter import CommandFailed
 from twonode.lab import Lab
@@ -180,11 +179,11 @@ def meter(lab: Lab) -> Iterator[Meter]:
             process.kill()
 
 
-def describe(lab: Lab) -> List[str]:
-    """Return lines that describe this machine and its node."""
+def describe(lab: Lab) -> str:
+    """Return a line that describes the software of the node."""
     output = lab.execute(NODE, ["sh", "-c", "systemctl --version | head -n 1; python3 --version; "
                                 "pacemakerd --version | head -n 1"], timeout=30).stdout.splitlines()
-    return [machine.describe(), f"Debian {SUITE}: {', '.join(output)}"]
+    return f"Debian {SUITE}: {', '.join(output)}"
 
 
 def _add_packages(packages: Path, node: str, disk: Path) -> None:

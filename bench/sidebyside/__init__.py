@@ -7,6 +7,6 @@ order     the order of the candidates in a round
 table     figures as a table
 command   options, preflight check and exit code
 ending    cleanup after a signal, and threads that do not delay it
-machine   a description of this machine
+machine   the first line: releases and processor
 ========  ========================================================================================
 """

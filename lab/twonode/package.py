@@ -101,6 +101,11 @@ def digest(checkout: Path = CHECKOUT) -> str:
     return checksum.hexdigest()[:12]
 
 
+def version() -> str:
+    """Return the version of the checkout's packages."""
+    return (CHECKOUT / "debian/changelog").read_text().split()[1].strip("()")
+
+
 def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, commit: str = ""
            ) -> Path:
     """Return the path of the package mailha, built from the checkout with the tools of a release.
@@ -111,9 +116,8 @@ def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, c
     Raises PackageFailed, layer.LayerFailed and image.ImageFailed.
     """
     tools = layer.ensure(suite, TOOLS, progress)
-    version = (CHECKOUT / "debian/changelog").read_text().split()[1].strip("()")
-    name = f"{commit}-before-{version}" if commit else digest()
-    script = LOWER_VERSION.format(version) + BUILD if commit else BUILD
+    name = f"{commit}-before-{version()}" if commit else digest()
+    script = LOWER_VERSION.format(version()) + BUILD if commit else BUILD
     cached = image.CACHE / f"package-{name}-{tools.name}"
     with image.cache_lock("package"):
         if not cached.is_dir():
