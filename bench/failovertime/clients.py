@@ -7,6 +7,7 @@ and one attempt longer than the outage.
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import imaplib
 import itertools
@@ -45,6 +46,7 @@ class Clients:
 
     accepted: Message-ID -> when the message was acknowledged. logins: when the inbox was opened.
     seen: Message-ID -> when it was first seen as the newest message in the inbox.
+    refused: SMTP or IMAP -> the attempts that ended with "Connection refused".
     """
 
     def __init__(self, lab: Lab, account: Account, slowness: int = 1) -> None:
@@ -55,19 +57,24 @@ class Clients:
         self.accepted: dict[str, float] = {}
         self.logins: list[float] = []
         self.seen: dict[str, float] = {}
+        self.refused: collections.Counter[str] = collections.Counter()
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
         """Send and read messages while the context is open."""
         end = threading.Event()
 
-        def repeat(attempt: Callable[[], None]) -> None:
+        def repeat(protocol: str, attempt: Callable[[], None]) -> None:
             while not end.wait(PAUSE * self._slowness):
-                with contextlib.suppress(OSError, imaplib.IMAP4.error):
+                try:
                     attempt()
+                except ConnectionRefusedError:
+                    self.refused[protocol] += 1
+                except (OSError, imaplib.IMAP4.error):
+                    continue
 
-        threads = [threading.Thread(target=repeat, args=(attempt,), daemon=True)
-                   for attempt in (self._send, self._read)]
+        threads = [threading.Thread(target=repeat, args=client, daemon=True)
+                   for client in ((SMTP, self._send), (IMAP, self._read))]
         for thread in threads:
             thread.start()
         try:

@@ -112,7 +112,7 @@ class BySetup(Pair):
             answers += ["watchdog: witness", f"witness: {WITNESS}", "reset.alice: yes",
                         "reset.bob: yes"]
         self._install(answers)
-        if "nftables" in self.site.archive.packages:        # as in Debian's standard system
+        if self.site.has_nftables:        # as in Debian's standard system
             for node in NODES:
                 sh(lab, node, f"{INSTALL} nftables")
         while not self._call_setup():

@@ -7,21 +7,22 @@ import math
 import statistics
 from typing import Iterable, Mapping, Sequence
 
-from failovertime.clients import FIGURES, SMTP
+from failovertime.clients import FIGURES, IMAP, SMTP
 from failovertime.pairs import ByHand, BySetup
 from failovertime.rounds import PHASES, Run
-from failovertime.sites import Site
+from failovertime.sites import SWITCHOVER, Site
 from sidebyside.table import render
 
 Results = Mapping[tuple[str, str], Sequence[Run]]
 
 
 def table(results: Results) -> str:
-    """Return the medians of each figure and phase."""
-    return render(("fault", "pair", *FIGURES, *PHASES, "lost", "SMTP, each run"), [
+    """Return the medians of each figure and phase, and the totals of what was lost or refused."""
+    totals = ("lost", "refused SMTP", "refused IMAP")
+    return render(("fault", "pair", *FIGURES, *PHASES, *totals, "SMTP, each run"), [
         (fault, pair, *(_median(run.figures[name] for run in runs) for name in FIGURES),
          *(_median(run.phases[name] for run in runs if name in run.phases) for name in PHASES),
-         str(sum(run.lost for run in runs)),
+         str(sum(run.lost for run in runs)), str(_refused(runs, SMTP)), str(_refused(runs, IMAP)),
          " ".join(_median([run.figures[SMTP]]) for run in runs))
         for (fault, pair), runs in results.items()], texts=2)
 
@@ -39,6 +40,10 @@ def verdicts(site: Site, results: Results) -> dict[str, bool]:
     lost = sum(run.lost for (_, pair), runs in results.items() for run in runs
                if pair == BySetup.title)
     met = {f"acknowledged messages that mailha has lost: {lost}": not lost}
+    if site.has_nftables and SWITCHOVER in site.faults:
+        runs = results[SWITCHOVER, BySetup.title]
+        refused = _refused(runs, SMTP) + _refused(runs, IMAP)
+        met[f"{SWITCHOVER}: {refused} connections refused, target 0"] = not refused
     for (fault, figure), limit in site.targets.items():
         ours, theirs = (statistics.median(run.figures[figure] for run in results[fault, title])
                         for title in (BySetup.title, ByHand.title))
@@ -50,6 +55,10 @@ def verdicts(site: Site, results: Results) -> dict[str, bool]:
 def verdict_lines(met: Mapping[str, bool]) -> str:
     """Return a line for each target that says whether it is met."""
     return "\n".join(f"{'met   ' if is_met else 'MISSED'} {line}" for line, is_met in met.items())
+
+
+def _refused(runs: Sequence[Run], protocol: str) -> int:
+    return sum(run.refused.get(protocol, 0) for run in runs)
 
 
 def _median(values: Iterable[float]) -> str:

@@ -7,7 +7,7 @@ import contextlib
 import math
 import time
 from dataclasses import dataclass, field
-from typing import Callable, ContextManager, Sequence
+from typing import Callable, ContextManager, Mapping, Sequence
 
 from failover import record
 from failover.cluster import wait_for
@@ -52,6 +52,7 @@ class Run:
     """One fault. figures, phases: seconds by name. lost: acknowledged messages.
 
     begin: the last accepted message before the outage. A switchover's checks come before it.
+    refused: connections by protocol.
     """
 
     figures: dict[str, float]
@@ -60,6 +61,7 @@ class Run:
     timeline: list[str]
     returns: Returns = field(default_factory=Returns)
     begin: float = math.nan
+    refused: Mapping[str, int] = field(default_factory=dict)
 
 
 def measure(pairs: Sequence[Pair], runs: int, load: Load = _no_load
@@ -104,12 +106,13 @@ def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
         lab.plug_in(active)
         lab.poweron(active)
     if not clients.delivered_since(later):
-        return Run(dict.fromkeys(FIGURES, math.inf), {}, _lost(pair, clients), [], returns)
+        return Run(dict.fromkeys(FIGURES, math.inf), {}, _lost(pair, clients), [], returns,
+                   refused=clients.refused)
     gap = clients.smtp_gap()
     durations = phases(happenings, pair.disk, gap)
     return Run(clients.figures(), durations, _lost(pair, clients),
                [f"{happening.when - gap.begin:6.2f} {happening.text}" for happening in happenings],
-               returns, gap.begin)
+               returns, gap.begin, clients.refused)
 
 
 def phases(happenings: Sequence[Happening], disk: str, gap: Gap) -> dict[str, float]:

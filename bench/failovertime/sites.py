@@ -62,6 +62,11 @@ class Site:
     mebibytes: int = 1024
     slowness: int = 1
 
+    @property
+    def has_nftables(self) -> bool:
+        """True if the nodes get nftables, with which mailha pauses new connections."""
+        return "nftables" in self.archive.packages
+
 
 _NO_SLOWER = {(fault, figure): 1.0 for fault in (POWER_CUT, SWITCHOVER)
               for figure in ("SMTP", "IMAP", "new message")}

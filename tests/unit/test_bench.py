@@ -100,12 +100,15 @@ def test_failover_phases_add_up_to_the_outage():
         "notice": 4, "fence": 1, "mount": 1, "start": 3}
 
 
-@pytest.mark.parametrize("seconds, lost, met", [(7.5, 0, True), (7.6, 0, False), (1.0, 1, False)])
-def test_slow_failover_or_lost_message_misses_the_target(seconds, lost, met):
-    def runs(seconds, lost=0):
-        return [rounds.Run(dict.fromkeys(clients.FIGURES, seconds), {}, lost, [])]
+@pytest.mark.parametrize("seconds, lost, refused, met", [
+    (7.5, 0, 0, True), (7.6, 0, 0, False), (1.0, 1, 0, False), (1.0, 0, 1, False)])
+def test_slow_failover_lost_message_or_refusal_misses_the_target(seconds, lost, refused, met):
+    def runs(seconds, lost=0, refused=9):
+        figures = dict.fromkeys(clients.FIGURES, seconds)
+        return [rounds.Run(figures, {}, lost, [], refused={clients.IMAP: refused})]
 
     assert all(report.verdicts(sites.SITES["dovecot"], {
         ("power cut", "mailha setup"): runs(seconds, lost), ("power cut", "by hand"): runs(10.0),
-        ("switchover", "mailha setup"): runs(4.0), ("switchover", "by hand"): runs(8.0, 5),
+        ("switchover", "mailha setup"): runs(4.0, refused=refused),
+        ("switchover", "by hand"): runs(8.0, 5),
     }).values()) is met
