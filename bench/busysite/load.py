@@ -56,6 +56,7 @@ SITE = replace(
     title=f"{USERS} users, {SESSIONS} IMAP sessions, {DEFERRED} deferred messages",
     archive=replace(FOR_TOWN, name="busy", packages=(*FOR_TOWN.packages, "iptables")),
     script=_SCRIPT,
+    has_sender=False,
     mebibytes=6144,
     targets=_PACEMAKER_2_TARGETS if IS_BEFORE_DEBIAN_13 else PACEMAKER_3_TARGETS,
 )

@@ -11,7 +11,7 @@ from typing import Callable, Iterator
 
 from failover.cluster import NotInTime
 from failover.mailboxes import Refused
-from failovertime import drbd, report, rounds
+from failovertime import drbd, report, rounds, sender
 from failovertime.pairs import ByHand, BySetup, NotMeasured
 from failovertime.sites import SITES, SUITE, Site
 from sidebyside import command, ending
@@ -22,6 +22,7 @@ Measure the seconds without mail after a fault, in a pair made by 'mailha setup'
 site built by hand. Both pairs run at the same time, and get each fault in turn. Each site takes
 10 to 20 minutes. With DRBD, the pairs run one after the other, which takes much longer. The nodes
 have Debian 12; for the site 'dovecot', LAB_SUITE=forky in the environment chooses Debian testing.
+That site also gets mail from a real Postfix, whose log shows the longest delay of a message.
 The exit code is 0 if all targets are met, 1 if not, and 2 if nothing could be measured."""
 
 
@@ -34,8 +35,11 @@ def both_pairs(site: Site, token: int) -> Iterator[tuple[BySetup, ByHand]]:
         for pair in pairs:
             labs.callback(pair.lab.down)
             pair.lab.up(wait=False)
-        for building in [ending.in_background(pair.build) for pair in pairs]:
-            building.result()
+        jobs = [ending.in_background(pair.build) for pair in pairs]
+        if site.has_sender:
+            jobs += [ending.in_background(sender.install, pair) for pair in pairs]
+        for job in jobs:
+            job.result()
         yield pairs
 
 
@@ -54,8 +58,13 @@ def measure(site: Site, options: argparse.Namespace) -> bool:
         options = argparse.Namespace(**{**vars(options), "token": drbd.TOKEN})
         return print_results(site, drbd.measure(site, options.runs), options)
     with both_pairs(site, options.token) as pairs:
-        results = rounds.measure(pairs, options.runs)
-    return print_results(site, results, options)
+        is_met = print_results(site, rounds.measure(pairs, options.runs), options)
+        if not site.has_sender:
+            return is_met
+        delays = sender.collect(pairs)
+    verdicts = sender.verdicts(delays)
+    print(f"\n{sender.table(delays)}\n\n{report.verdict_lines(verdicts)}", flush=True)
+    return is_met and all(verdicts.values())
 
 
 def run(options: argparse.Namespace) -> int:

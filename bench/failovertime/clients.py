@@ -84,6 +84,10 @@ class Clients:
             for thread in threads:
                 thread.join()
 
+    def has_accepted_since(self, moment: float) -> bool:
+        """Return True if a message was accepted at a moment or later."""
+        return any(accepted >= moment for accepted in list(self.accepted.values()))
+
     def delivered_since(self, moment: float) -> float | None:
         """Return when IMAP first showed a message that was accepted at a moment or later."""
         return min((seen for message, seen in list(self.seen.items())

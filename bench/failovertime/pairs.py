@@ -103,7 +103,8 @@ class BySetup(Pair):
         self.lab = pairs.machines(
             name, site.archive, site.mebibytes, disks=site.disks, provision=site.provision,
             post_seconds=FIRMWARE, watchdogs=NODES if site.has_watchdog else (),
-            witness=WITNESS if site.has_watchdog else "", kind=self.kind, suite=SUITE)
+            witness=WITNESS if site.has_watchdog or site.has_sender else "", kind=self.kind,
+            suite=SUITE)
 
     def build(self) -> None:
         """Call setup until it has finished: the tests of BMC and watchdog restart alice."""
@@ -161,7 +162,7 @@ class ByHand(Pair):
         super().__init__(site, token)
         self.lab = self.kind(
             name, disks={"mail": site.mebibytes, **site.disks}, layers=(site.archive,),
-            post_seconds=FIRMWARE, suite=SUITE,
+            post_seconds=FIRMWARE, suite=SUITE, witness=WITNESS if site.has_sender else "",
             provision=[configuration.install_secret, self._set_token, *site.provision])
 
     def _set_token(self, node: str, disk: Path) -> None:

@@ -13,6 +13,7 @@ from failover import record
 from failover.cluster import wait_for
 from failover.record import Happening
 from failover.watchdogs import NODES
+from failovertime import sender
 from failovertime.clients import FIGURES, Clients, Gap
 from failovertime.pairs import TIMEOUT, NotMeasured, Pair, other
 from failovertime.sites import PULLED_PLUG, SWITCHOVER
@@ -91,16 +92,20 @@ def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
         active = pair.wait_until_idle()
     clients = Clients(lab, pair.site.account, pair.site.slowness)
     with load(pair) as returns, clients.running():
-        wait_for("messages are delivered", lambda: len(clients.seen) > 5, TIMEOUT)
-        begin = time.time()
-        if fault == SWITCHOVER:
-            pair.switch_over(active)
-        else:
-            (lab.pull_plug if fault == PULLED_PLUG else lab.poweroff)(active)
-        later = time.time()
-        deadline = later + LONGEST * pair.site.slowness
+        with sender.sending(pair, fault):
+            wait_for("messages are delivered", lambda: len(clients.seen) > 5, TIMEOUT)
+            begin = time.time()
+            if fault == SWITCHOVER:
+                pair.switch_over(active)
+            else:
+                (lab.pull_plug if fault == PULLED_PLUG else lab.poweroff)(active)
+            later = time.time()
+            deadline = later + LONGEST * pair.site.slowness
+            while not clients.has_accepted_since(later) and time.time() < deadline:
+                time.sleep(0.5)
         while not clients.delivered_since(later) and time.time() < deadline:
             time.sleep(0.5)
+    sender.wait_for_first_attempts(pair, fault)
     happenings = record.since(lab, NODES, begin, other(active))
     if fault == PULLED_PLUG:
         lab.plug_in(active)

@@ -43,6 +43,7 @@ class Site:
     units: that pair starts these, in this order.
     targets: (fault, figure) -> the largest allowed ratio of mailha's time to that pair's time.
         It guards what docs/benchmarks.md shows, with a margin for the host's varying speed.
+    has_sender: a real Postfix sends during the faults. Its retries take up to ten minutes.
     mebibytes: the size of the mail disk.
     slowness: the clients' pauses and time limits are this many times as long.
     """
@@ -59,6 +60,7 @@ class Site:
     disks: Mapping[str, int] = field(default_factory=dict)
     has_watchdog: bool = False
     has_drbd: bool = False
+    has_sender: bool = False
     mebibytes: int = 1024
     slowness: int = 1
 
@@ -80,7 +82,7 @@ _DOVECOT = Site(
     if IS_BEFORE_DEBIAN_13 else PACEMAKER_3_TARGETS)
 
 SITES = {
-    "dovecot": _DOVECOT,
+    "dovecot": replace(_DOVECOT, has_sender=True),
     "watchdog": replace(_DOVECOT, title="Dovecot, Postfix; watchdog", targets={},
                         faults=(PULLED_PLUG,), has_watchdog=True),
     "drbd": replace(_DOVECOT, title="Dovecot, Postfix; DRBD on emulated kernels", targets={},
