@@ -13,10 +13,10 @@ from sidebyside import command
 DESCRIPTION = """\
 Measure a busy site with Postfix and Dovecot, in a pair made by 'mailha setup' and in the same site
 built by hand: the deliveries per second, the bytes written, the seconds without mail under load,
-and what waiting mail programs notice. At the end, the pair built by hand gets the faults again with
-ocf:heartbeat:portblock. It takes about an hour. The nodes have Debian 12; LAB_SUITE=forky in the
-environment chooses Debian testing. The exit code is 0 if all targets are met, 1 if not, and 2 if
-nothing could be measured."""
+what waiting mail programs notice, and how many of their inboxes do not open after a power cut. At
+the end, the pair built by hand gets the faults again with ocf:heartbeat:portblock. It takes about
+an hour. The nodes have Debian 12; LAB_SUITE=forky in the environment chooses Debian testing. The
+exit code is 0 if all targets are met, 1 if not, and 2 if nothing could be measured."""
 
 
 def run(options: argparse.Namespace) -> int:

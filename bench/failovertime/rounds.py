@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import math
 import time
@@ -34,17 +35,22 @@ LONGEST_DELIVERY = 30.0
 
 @dataclass
 class Returns:
-    """What connected users have noticed. times: user -> when the session was open again."""
+    """What connected users have noticed.
+
+    times: user -> when the session was open again.
+    failed_opens: user -> how often the inbox did not open.
+    """
 
     times: dict[int, float] = field(default_factory=dict)
     with_error: set[int] = field(default_factory=set)
+    failed_opens: collections.Counter[int] = field(default_factory=collections.Counter)
 
 
-Load = Callable[[Pair], ContextManager[Returns]]
-"""Keeps a pair busy while its context is open."""
+Load = Callable[[Pair, str], ContextManager[Returns]]
+"""Keeps a pair busy during a fault, while its context is open."""
 
 
-def _no_load(pair: Pair) -> ContextManager[Returns]:
+def _no_load(pair: Pair, fault: str) -> ContextManager[Returns]:
     return contextlib.nullcontext(Returns())
 
 
@@ -91,7 +97,7 @@ def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
         pair.switch_over(active)
         active = pair.wait_until_idle()
     clients = Clients(lab, pair.site.account, pair.site.slowness)
-    with load(pair) as returns, clients.running():
+    with load(pair, fault) as returns, clients.running():
         with sender.sending(pair, fault):
             wait_for("messages are delivered", lambda: len(clients.seen) > 5, TIMEOUT)
             begin = time.time()

@@ -15,6 +15,7 @@ PROGRAM = """
 import argparse, contextlib, os, sys, threading
 from busysite import load, users
 from failovertime import cli, pairs
+from sidebyside import machine
 from twonode import preflight
 from twonode.lab import Lab
 
@@ -23,6 +24,7 @@ def hang(*arguments):
     threading.Event().wait()
 
 preflight.check = list
+machine.describe_lab = str
 Lab.up = lambda lab, **options: None
 Lab.down = lambda lab: os.write(1, b"removed\\n")
 Lab.network = contextlib.nullcontext
@@ -30,7 +32,7 @@ pairs.BySetup.build = pairs.ByHand.build = {build}
 users._begin_idle = hang
 
 def run(options):
-    with cli.both_pairs(load.SITE, 3) as both, users.waiting(both[0]):
+    with cli.both_pairs(load.SITE, 3) as both, users.waiting(both[0], "switchover"):
         return 0
 
 sys.exit(cli.perform(argparse.ArgumentParser(), run))
@@ -48,7 +50,7 @@ def test_benchmark_does_not_outlive_the_first_signal(build, number):
     environment = {**os.environ, "PYTHONPATH": path}
     with subprocess.Popen(argv, env=environment, stdout=subprocess.PIPE, text=True) as benchmark:
         try:
-            assert benchmark.stdout.readline() == "hanging\n"
+            assert "hanging\n" in iter(benchmark.stdout.readline, "")
             benchmark.send_signal(number)
             assert benchmark.wait(timeout=60) == 128 + number
         finally:
