@@ -105,7 +105,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
         ("--copy", "on the active node: send a copy now"),
         ("--undo", "on the active node: end the copies; on the spare: delete them"),
         ("--prove", "on the spare: run the restore test now"),
-        ("--pair-is-gone", "on the spare: confirm that neither node will return, and serve"),
+        ("--pair-is-gone", "on the spare: confirm that neither node serves, and take over"),
         ("--receive", argparse.SUPPRESS),
         ("--store", argparse.SUPPRESS),
     ):
