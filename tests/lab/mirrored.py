@@ -65,9 +65,10 @@ def can_fail_over(lab):
     """Return True if the standby could take over."""
     node = active(lab)
     output = node and query(lab, node, "drbdadm status all; cibadmin --query --scope constraints")
-    mirrors = drbd.parse(output).values()
+    status, _, constraints = output.partition("<constraints")
+    mirrors = drbd.parse(status).values()
     return bool(mirrors) and not any(mirror.why_behind for mirror in mirrors) \
-        and "drbd-newest" not in output and lab.online(node) == set(lab.plan.nodes)
+        and "drbd-newest" not in constraints and lab.online(node) == set(lab.plan.nodes)
 
 
 def wait_for_both_copies(lab):
