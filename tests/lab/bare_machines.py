@@ -29,13 +29,13 @@ STEPWISE = ["carry out this plan", "step"]
 INTERRUPT = "\x03"
 """The character that Ctrl-C sends."""
 
-# Runs setup in a terminal on alice. The first matching pattern answers a prompt. If several
-# patterns match, the first one is used only once.
+# Runs a command in a terminal. The first matching pattern answers a prompt. If several patterns
+# match, the first one is used only once.
 DIALOG = """
 import json, re, signal, sys, pexpect
-mailha, answers, until, interrupted = json.loads(sys.argv[1])
+command, answers, until, interrupted = json.loads(sys.argv[1])
 # A test run in the background ignores SIGINT, and the child would inherit that.
-child = pexpect.spawn(mailha[0], [*mailha[1:], "setup"], timeout=None, encoding="utf-8",
+child = pexpect.spawn(command[0], command[1:], timeout=None, encoding="utf-8",
                       dimensions=(50, 200),
                       preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
 child.logfile_read = sys.stdout
@@ -153,7 +153,8 @@ def answer(lab, *first, until=(), interrupted=False):
     """
     mailha = getattr(lab, "mailha", ["mailha"])
     result = lab.execute("alice", ["python3", "-c", DIALOG, json.dumps(
-        [mailha, [*first, *ANSWERS], [*until], interrupted])], timeout=1200, check=False)
+        [[*mailha, "setup"], [*first, *ANSWERS], [*until], interrupted])],
+        timeout=1200, check=False)
     print(result.stdout, result.stderr)
     return result
 

@@ -32,12 +32,12 @@ def single_server(provision=dovecot_site.package_defaults):
             # Half of the disk stays free for the tests of `mailha grow`.
             sh(lab, node, "pvcreate --yes --setphysicalvolumesize 128M /dev/ubdb\n"
                "vgcreate data /dev/ubdb")
-        let_in(lab)
         yield lab
 
 
 def set_up(lab, *answers):
     """Make the pair, with a logical volume of each node below DRBD."""
+    let_in(lab)
     result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", *answers, disk="drbd")
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
     assert "DRBD suspends all writes for 120 s" in words(result)

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The journey of a pair without a shared disk, on machines with their own kernels and DRBD."""
+"""The journey of a pair without a shared disk, on machines with their own kernels and DRBD.
+
+Its first stages follow docs/tutorial.md, and record the output for that page.
+"""
 
 from __future__ import annotations
 
@@ -9,18 +12,24 @@ import pytest
 
 import dead_disks
 import runbooks
-from bare_machines import install_again, wait_for_end_of_fencing
+import tutorial
+from alert_relay import AlertRelay
+from bare_machines import booted, install_again, wait_for_end_of_fencing
 from dovecot_site import PASSWORD
-from drbd_pair import (USER, VOLUME, file_system, set_up, shows, single_server,
-                       slow_down_operations, volumes)
+from drbd_pair import USER, VOLUME, file_system, shows, single_server, slow_down_operations, volumes
 from journeys import messages_to, reboot_active_node, repeat_until_success, succeed, switch_over
 from ledger import book
 from mailha.cluster.drbd_handler import FENCING_TIMEOUT, POWERED_OFF
-from mirrored import LONG_TIMEOUT, active, other, replace, task, wait_for_both_copies
+from mirrored import (LONG_PAUSE, LONG_TIMEOUT, active, disable_throttling, other, replace, task,
+                      wait_for_both_copies)
 from newer_packages import add_repository, boots, finish, packages, publish
+from tutorial_reader import CREATE_TEST_MAILBOX, Reader
+from waiting import wait_for
 from whole_sites import sh, succeeds, words
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
+
+SETUP, SETUP_AFTER_RESET, DRILL, STATUS = tutorial.sessions()
 
 MANUAL = "mailha-drbd.8"
 
@@ -30,8 +39,14 @@ MAILDIR = "/var/vmail/town.example/anna/Maildir"
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with single_server() as lab:
+    with single_server() as lab, AlertRelay(lab):
+        sh(lab, "alice", CREATE_TEST_MAILBOX)
         yield lab
+
+
+@pytest.fixture(scope="module")
+def reader(lab):
+    return Reader(lab)
 
 
 @pytest.fixture(scope="module")
@@ -52,9 +67,30 @@ def wait_until_tasks_are_allowed(lab):
     repeat_until_success(lab, node, "switchover", "--dry-run", timeout=LONG_TIMEOUT)
 
 
-def test_setup_creates_a_mirrored_pair(lab):
-    set_up(lab)
+def test_setup_of_the_tutorial_creates_a_mirrored_pair(lab, reader):
+    assert "This machine is reset now" in reader.run_and_join(SETUP).stdout
+    wait_for("alice after the reset", lambda: booted(lab, "alice"), timeout=LONG_TIMEOUT,
+             max_pause=LONG_PAUSE)
+    result = reader.run(SETUP_AFTER_RESET)
+    assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in words(result)
+    disable_throttling(lab)
     slow_down_operations(lab)
+
+
+def test_drill_of_the_tutorial_ends_with_a_green_status(lab, reader):
+    wait_until_tasks_are_allowed(lab)
+    assert reader.run(DRILL).returncode == 0
+    wait_for_both_copies(lab)
+    # This also stands in for the timer, which runs only once an hour on these machines.
+    repeat_until_success(lab, STATUS.node, "status", "--probe", timeout=LONG_TIMEOUT / 2)
+    result = reader.run(STATUS)
+    assert result.returncode == 0 and "Mail flows, and alice can take over" in words(result)
+
+
+def test_tutorial_shows_each_question(reader):
+    """After a failure, renew the page from tutorial_reader.TRANSCRIPT."""
+    assert [session.questions() for session in reader.seen] \
+        == [session.questions() for session in tutorial.sessions()]
 
 
 def test_restore_brings_deleted_messages_back_and_the_next_backup_works(lab):
