@@ -87,6 +87,8 @@ class Demonstration:
         lost = len(acknowledged - self._find_messages(acknowledged))
         if problems or lost or not acknowledged:
             self._save_evidence()
+        if self._faults:
+            print("\nThe tests again, with the outages, and with exact times from the nodes' logs:")
         for fault in self._faults:
             print("\n" + "\n".join(timeline.render(
                 fault, [sender.receipts for sender in senders])))
@@ -134,7 +136,7 @@ class Demonstration:
 
     def _add(self, fault: Fault) -> None:
         self._faults.append(fault)
-        self.say(f"  passed, {time.time() - fault.when:.0f} s after the fault")
+        self.say("  this test has passed")
 
     def _find_messages(self, wanted: Set[str]) -> Set[str]:
         """Return the Message-IDs that pass every check of the product."""

@@ -50,7 +50,7 @@ def longest(fault: Fault, deliveries: Sequence[Sequence[Receipt]]) -> Optional[P
 
 def render(fault: Fault, deliveries: Sequence[Sequence[Receipt]]) -> List[str]:
     """Return the timeline of a fault as lines of text. deliveries: see longest()."""
-    rows = [(0.0, "fault", fault.what)]
+    rows = [(0.0, "cause", fault.what)]
     marked = set()
     for event in fault.happenings:
         role = ROLES.get(event.kind, "")

@@ -57,7 +57,7 @@ def test_failover_and_six_killed_services_lose_no_mail(name: str, tmp_path: Path
     assert code == 0 and last is not None, text
     assert int(last.group(1)) > 100, text
     node_failure, *killed = sections(lines)
-    assert in_order(node_failure, "fault", "is lost", "requests fencing", "fenced by",
+    assert in_order(node_failure, "cause", "is lost", "requests fencing", "fenced by",
                     "mysql_guard started", "mysql_fs started", "mysqld started",
                     "kopano_services started"), text
     assert in_order(node_failure, "fenced by", "back in the cluster"), text

@@ -98,7 +98,7 @@ def test_timeline_is_sorted_and_starts_at_the_fault() -> None:
               Happening(1017.0, "started", "b", "alice", "b started on alice")),
         [[Receipt(999.9, "1"), Receipt(1014.2, "2"), Receipt(1014.4, "3")]])
     assert [line.split() for line in lines[1:]] == [
-        "0.0 s fault bob's power was cut".split(),
+        "0.0 s cause bob's power was cut".split(),
         "2.1 s detected alice: bob is lost".split(),
         "10.4 s fenced bob fenced by alice".split(),
         "14.2 s mail accepted again after an outage of 14.2 s".split(),
