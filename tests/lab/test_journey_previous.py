@@ -29,7 +29,8 @@ from whole_sites import check, sh, succeeds, wait_for_pair, words
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
-PREVIOUS_RELEASE = "300fea89"
+PREVIOUS_RELEASE = "abb292e4"
+RELEASE_1_3 = "300fea89"
 RELEASE_1_2 = "ee29cb26"
 
 ANNA = "anna@town.example"
@@ -117,7 +118,6 @@ def finish_way_back(lab, traffic, relay):
         result = check(lab, name)
         assert result.returncode == 0, words(result)
         sh(lab, name, f"systemctl is-enabled {TIMER}; systemctl is-active {TIMER}")
-        assert "mailha-barrier" not in sh(lab, name, "findmnt")
     assert succeed(lab, node, "alert", "test").count("sent by email") == 2
     assert "vmail" in back_up(lab, node) and failures(lab) == ""
     print(relay.subjects())
@@ -241,23 +241,28 @@ def test_update_installs_this_release_on_the_active_node(lab, traffic):
     require_finished(lab)
 
 
-def test_setup_shortens_the_switchover_and_restarts_nothing(lab, traffic, relay):
+def test_setup_switches_off_the_link_check_and_restarts_nothing(lab, traffic, relay):
     before = sh(lab, "alice", MAIL)
-    assert "[clients]" in check(lab, "alice").stdout
+    assert "[link-check]" in check(lab, "alice").stdout
     set_up_with_alerts(lab, relay)
-    assert "[clients]" not in check(lab, "alice").stdout
-    sh(lab, "alice", "cibadmin -Q -o constraints | grep postfix_after_dovecot_imapd | grep false")
+    assert "[link-check]" not in check(lab, "alice").stdout
     assert sh(lab, "alice", MAIL) == before
 
 
-def test_way_back_to_the_previous_release_leaves_no_barrier(lab, traffic, relay):
+@pytest.mark.parametrize("release", [PREVIOUS_RELEASE, RELEASE_1_3])
+def test_way_back_takes_one_switchover(lab, traffic, relay, release):
     switch_over(lab, traffic, "alice")
     assert succeeds(lab, "bob", "findmnt -S mailha-barrier")
-    go_back(lab, "alice", PREVIOUS_RELEASE, "--allow-downgrades")
+    go_back(lab, "alice", release, "--allow-downgrades")
     repeat_until_success(lab, "alice", "switchover", "--dry-run")
     switch_over(lab, traffic, "alice")
-    go_back(lab, "bob", PREVIOUS_RELEASE, "--allow-downgrades")
+    go_back(lab, "bob", release, "--allow-downgrades")
     finish_way_back(lab, traffic, relay)
+
+
+def test_way_back_to_a_release_without_barriers_leaves_none(lab):
+    for node in lab.plan.nodes:
+        assert "mailha-barrier" not in sh(lab, node, "findmnt")
 
 
 def test_way_back_to_the_single_package_ends_with_alerts_and_guards(lab, traffic, relay):
