@@ -105,6 +105,15 @@ def test_file_only_on_the_receiver_is_kept_and_reported(pair: Pair) -> None:
     assert "never replicated: own; remove them" in pair.send("/etc/d", force=True)["/etc/d"]
 
 
+def test_guard_that_only_the_standby_has_is_not_reported_for_removal(pair: Pair) -> None:
+    drop_ins = "/etc/systemd/system/bm-eas.service.d"
+    pair.alice.write("/etc/systemd/system/other.service", "1")
+    pair.bob.write(f"{drop_ins}/zz-mailha.conf", "a guard")
+    assert pair.send() == {} and pair.differs() == {}
+    pair.bob.write(f"{drop_ins}/limits.conf", "of bob")
+    assert pair.differs() == {f"{drop_ins}/limits.conf": "only there, foreign"}
+
+
 def test_existing_file_is_replaced_and_kept(pair: Pair) -> None:
     pair.alice.write("/etc/app/file", "1")
     pair.bob.write("/etc/app/file", "there before")

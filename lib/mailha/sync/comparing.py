@@ -221,7 +221,8 @@ class TreeComparison:
             self._keep_directories_of([path])
         elif state == FOREIGN:
             self.unshared.add(path)
-            self.foreign.append(path)
+            if path not in self._directories_to_keep:       # such as the directory of a guard
+                self.foreign.append(path)
         else:
             self.local_state[path] = state
             self.gone.append(path)
