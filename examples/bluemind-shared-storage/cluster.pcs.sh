@@ -4,8 +4,8 @@
 #
 # Run it on one node:
 #     sh cluster.pcs.sh
-# It can take a minute, and ends with "CIB updated". The warnings of pcs about defaults, node existence and
-# check_link_status are harmless.
+# It can take a minute, and ends with "CIB updated". The warnings of pcs about defaults,
+# node existence and check_link_status are harmless.
 # The same configuration for crmsh is cluster.crm, which explains the values.
 set -eu
 
