@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster restarts a real MariaDB that hangs, but not one that is busy."""
+"""A real MariaDB in the cluster: one that hangs or is busy, and one with a wrong directory."""
 
 from __future__ import annotations
 
@@ -45,3 +45,38 @@ def test_hanging_database_is_restarted_but_busy_one_is_not(cluster):
     # The outage leaves hundreds of messages, and a busy machine accepts only a few per second.
     cluster.wait_until("the waiting messages are accepted",
                        lambda: cluster.sender.waiting < 50)
+
+
+def test_refused_data_directory_is_corrected_as_the_manual_says(cluster):
+    """The steps are in docs/disks.md. A local directory of one node has the newest data."""
+    nodes, setting = cluster.lab.plan.nodes, "/etc/mysql/mariadb.conf.d/99-zz.cnf"
+
+    def set_directory(directory):
+        for node in nodes:
+            cluster.run("tee", setting, input=f"[mysqld]\ndatadir = {directory}\n", node=node)
+
+    def copy_data(source_node, source, target):
+        archive = cluster.run("sh", "-c", f"cd {source}; tar -cz * | base64", node=source_node)
+        extract = f"mkdir -p {target}; base64 -d | tar -xzC {target}"
+        cluster.run("sh", "-c", extract, input=archive, node=cluster.place_of("mysql_fs"))
+
+    first = cluster.place_of("mysqld")
+    cluster.run("mariadb", "-e", "CREATE DATABASE newest", node=first)
+    cluster.run("crm", "--wait", "resource", "stop", "mysqld", timeout=300)
+    copy_data(first, "/var/lib/mysql", "/var/lib/mariadb")
+    cluster.run("rm", "-r", "/var/lib/mysql/newest", node=first)
+    set_directory("/var/lib/mariadb")
+    cluster.run("crm", "resource", "start", "mysqld")
+    for node in nodes:
+        cluster.await_failure("mysqld", "start", node=node, code=5, reason="/var/lib/mariadb")
+
+    cluster.run("crm", "--wait", "resource", "stop", "mysqld", timeout=300)
+    copy_data(first, "/var/lib/mariadb", "/var/lib/mysql")
+    set_directory("/var/lib/mysql")
+    cluster.run("crm", "resource", "start", "mysqld")
+    cluster.run("crm_resource", "--cleanup")
+    cluster.all_run()
+    cluster.mail_is_accepted()
+    cluster.run("mariadb", "-e", "DROP DATABASE newest", node=cluster.place_of("mysqld"))
+    for node in nodes:
+        cluster.run("rm", "-rf", setting, "/var/lib/mariadb", node=node)
