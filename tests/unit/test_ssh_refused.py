@@ -6,6 +6,8 @@ from __future__ import annotations
 import pytest
 from fake_pair import serving_pair
 
+from mailha.pair.paths import KEY
+
 REFUSED = b"ssh: connect to host bob port 22: Connection refused"
 
 
@@ -36,3 +38,12 @@ def test_new_host_key_of_an_online_node_needs_no_new_machine(line):
 def test_remedy_needs_no_root_login_which_a_pair_does_not_have(stderr):
     text = output_without_ssh(serving_pair(), "status --probe", stderr)
     assert "run 'mailha setup' on alice" in text
+
+
+def test_task_during_the_boot_of_the_other_node_leaves_no_unfinished_setup():
+    """sshd starts before the cluster, which must confirm the task's key."""
+    pair = serving_pair()
+    pair.bob.power_off()
+    text = output_without_ssh(pair, "grow --yes", b"root@bob: Permission denied (publickey).")
+    assert "bob is not online in the cluster" in text and "PermitRootLogin" not in text
+    assert not pair.alice.files.exists(KEY), "check would report an unfinished setup"

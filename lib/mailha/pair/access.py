@@ -59,6 +59,11 @@ def other_node(machine: Machine, name: str) -> Iterator[Node]:
                     f"this command needs both nodes; start {node.name}, or see 'mailha status'"
                 )
                 raise NodeUnreachable(error.reason, remedy=remedy) from None
+            if _is_alone(machine):
+                raise NodeUnreachable(
+                    f"{node.name} is not online in the cluster, so it accepts no login for a task",
+                    remedy="this command needs both nodes; see 'mailha status'",
+                ) from None
             raise errors.Failed(
                 f"root cannot log in to {node.name}",
                 remedy=(
@@ -67,6 +72,14 @@ def other_node(machine: Machine, name: str) -> Iterator[Node]:
                 ),
             ) from None
         yield node
+
+
+def _is_alone(machine: Machine) -> bool:
+    """Return True if the cluster runs here, and sees no other node."""
+    try:
+        return len(pacemaker.status(machine, TIMEOUT).online) == 1
+    except errors.Failed:
+        return False
 
 
 def remedy_if_online(machine: Machine, address: str, reason: str) -> str:
