@@ -147,17 +147,16 @@ def test_corosync_accepts_its_file_and_its_quorum(bob: Sandbox, path: Path, quor
     assert bob.run(["corosync", "-t"], timeout=LIMIT).returncode != 0
 
 
-def test_corosync_accepts_both_quorum_sections_of_the_ring(bob: Sandbox) -> None:
+def test_corosync_accepts_the_quorum_device_of_the_ring(bob: Sandbox) -> None:
     page = (DOCS / "cyrus-buddies.md").read_text()
-    blocks = re.findall(r"```\n(quorum \{.*?\n\})\n```", page, re.DOTALL)
-    assert ["device" in block for block in blocks] == [False, True]
-    for block in blocks:
-        text = re.sub(r"^quorum \{.*?^\}", block, RING.read_text(), flags=re.DOTALL | re.MULTILINE)
-        bob.path("/etc/corosync/corosync.conf").write_text(
-            text.replace("to_stderr: no", "to_stderr: yes"))
-        bob.run(["corosync-keygen", "-l", "-k", "/etc/corosync/authkey"], timeout=LIMIT, check=True)
-        result = bob.run(["corosync", "-t"], timeout=LIMIT)
-        assert result.returncode == 0, result.stderr
+    [block] = re.findall(r"```\n(quorum \{.*?\n\})\n```", page, re.DOTALL)
+    text = re.sub(r"^quorum \{.*?^\}", block, RING.read_text(), flags=re.DOTALL | re.MULTILINE)
+    assert "device {" in text
+    bob.path("/etc/corosync/corosync.conf").write_text(
+        text.replace("to_stderr: no", "to_stderr: yes"))
+    bob.run(["corosync-keygen", "-l", "-k", "/etc/corosync/authkey"], timeout=LIMIT, check=True)
+    result = bob.run(["corosync", "-t"], timeout=LIMIT)
+    assert result.returncode == 0, result.stderr
 
 
 def test_the_ring_has_the_nodes_of_its_configuration_and_all_links() -> None:
