@@ -68,7 +68,9 @@ def wait_until_tasks_are_allowed(lab):
 
 
 def test_setup_of_the_tutorial_creates_a_mirrored_pair(lab, reader):
-    assert "This machine is reset now" in reader.run_and_join(SETUP).stdout
+    before_reset = reader.run_and_join(SETUP)
+    assert "DRBD suspends all writes for 120 s" in words(before_reset)
+    assert "This machine is reset now" in before_reset.stdout
     wait_for("alice after the reset", lambda: booted(lab, "alice"), timeout=LONG_TIMEOUT,
              max_pause=LONG_PAUSE)
     result = reader.run(SETUP_AFTER_RESET)

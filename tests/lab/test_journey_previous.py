@@ -278,6 +278,8 @@ def test_way_back_to_the_single_package_ends_with_alerts_and_guards(lab, traffic
     assert call_setup(lab, "alice", "--yes", typed="none\n").returncode == 0     # no test mailbox
     assert sh(lab, "bob", MAIL) == before
     finish_way_back(lab, traffic, relay)
+    for node in lab.plan.nodes:
+        assert "mailha-barrier" not in sh(lab, node, "findmnt")
 
 
 def test_pair_is_upgraded_again_after_the_way_back(lab, traffic):
