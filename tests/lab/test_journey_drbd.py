@@ -166,8 +166,9 @@ def test_takeover_ends_the_wait_for_a_dead_standby(lab, node, traffic):
     traffic.flows("before the fault")
     lab.pull_plug(standby)
     pulled = time.time()
-    shows(lab, node, "drbdsetup status; crm_mon -1", "UNCLEAN")
-    assert "suspended:fencing" in sh(lab, node, "drbdsetup status")
+    # Corosync and DRBD each need about 10 s to notice the loss; either can be the first.
+    shows(lab, node, "crm_mon -1", "UNCLEAN")
+    shows(lab, node, "drbdsetup status", "suspended:fencing")
     succeed(lab, node, "takeover", "--yes", answer=f"{standby}\n")
     print(f"{traffic.pause_since(pulled):.0f} s without mail, not {FENCING_TIMEOUT:.0f} s")
     # After its timeout, the handler would have exited with another code.
