@@ -41,6 +41,7 @@ def lab(image):
     defaults = dovecot_site.package_defaults
     with machines("sn", defaults, disks=LUNS, layers=(DOVECOT,), kind=San) as lab:
         sh(lab, "alice", DIVIDE + dovecot_site.AS_SHIPPED)
+        sh(lab, "alice", from_document("dovecot.md", "mbox_write_locks"))
         for node in lab.plan.nodes:
             sh(lab, node, ACTIVATE)
         let_in(lab)
