@@ -48,6 +48,10 @@ ANYWHERE = (
 """The files of tests/contract that run in a container without rights."""
 
 GATE = (
+    # A real DRBD and SAN. On two cores, two of these run at a time, or one and an ordinary pair.
+    ("tests/lab/test_journey_drbd.py", "bookworm"),
+    ("tests/lab/test_journey_san.py", "bookworm"),
+    ("tests/lab/test_kernels_watchdog.py", "bookworm"),
     # Setup, upgrades and restores.
     ("tests/lab/test_update_release.py", "bookworm"),
     ("tests/lab/test_journey_previous.py", "bookworm"),
@@ -57,10 +61,6 @@ GATE = (
     ("tests/lab/test_restore.py", "bookworm"),
     ("tests/lab/test_bluemind_cluster.py", "bookworm"),
     ("tests/lab/test_docker_tasks.py", "bookworm"),
-    # A real DRBD and SAN. On two cores, two of these run at a time, or one and an ordinary pair.
-    ("tests/lab/test_journey_drbd.py", "bookworm"),
-    ("tests/lab/test_journey_san.py", "bookworm"),
-    ("tests/lab/test_kernels_watchdog.py", "bookworm"),
     # Power cuts during setup, and what earlier releases have stored.
     ("tests/lab/test_site_power_cuts.py", "bookworm"),
     ("tests/lab/test_restore_first_release.py", "bookworm"),
@@ -90,8 +90,9 @@ GATE = (
 
 On Debian 12, the tests run that are marked `release`. On the others, those of `all` run too.
 
-They start in this order. A fix voids all verdicts, so the files that depend on the most code come
-first, and then the longest. Together they should take less than two and a half hours on two cores.
+They start in this order. A fix voids all verdicts, so the files that depend most on timing come
+first, then those that depend on the most code, and then the longest. Together they should take less
+than two and a half hours on two cores.
 """
 
 ON_TESTING = (
