@@ -25,15 +25,15 @@ BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 
 @contextlib.contextmanager
-def messages_to(lab, recipient, login, password, address=lambda: ADDRESS, **options):
+def messages_to(lab, recipient, login, password, address=lambda: ADDRESS, protocol=Smtp, **options):
     """Send messages by SMTP, and yield their Traffic.
 
-    address: returns the floating address. options: for Traffic.
+    address: returns the floating address. protocol: for MailSender. options: for Traffic.
     """
     def port(number):
         return lambda timeout: lab.connect(address(), number, timeout)
 
-    sender = MailSender(port(25), [recipient], 1, protocol=Smtp)
+    sender = MailSender(port(25), [recipient], 1, protocol=protocol)
     with pytest.MonkeyPatch.context() as monkeypatch:
         yield Traffic(monkeypatch, sender,
                       lambda: mailboxes.by_imap(port(143), [(login, password)]), enough=4,

@@ -6,10 +6,12 @@ The upgrade needs two commands. Here it takes four, because the administrator ma
 
 import re
 import textwrap
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from bare_machines import ADDRESS, set_up_unattended
+from failover.mail import Smtp
 from journeys import healthy, messages_to, succeed
 from mailserver import next_release
 from mailserver.sites import PASSWORD
@@ -24,6 +26,24 @@ MANUAL = Path(__file__).parents[2] / "docs/next-debian.md"
 HAS_NEW_SCHEMA = "mariadb roundcube -e 'SELECT * FROM responses'"
 
 
+class ShortSessions:
+    """An SMTP client that opens a session for each message.
+
+    If smtpd accepts a client during "postfix reload", master still counts that smtpd as idle. It
+    starts no other smtpd, so all further clients wait until that session ends.
+    """
+
+    def __init__(self, connect):
+        self._connect = connect
+
+    def sendmail(self, *message):
+        with closing(Smtp(self._connect)) as session:
+            session.sendmail(*message)
+
+    def close(self):
+        pass
+
+
 @pytest.fixture(scope="module")
 def lab(image):
     with site("ur", next_release.FOR_CLUB, next_release.CLUB, 1024, suite=next_release.OLD) as lab:
@@ -35,7 +55,7 @@ def lab(image):
 
 @pytest.fixture(scope="module")
 def traffic(lab):
-    with messages_to(lab, ANNA, ANNA, PASSWORD) as sent:
+    with messages_to(lab, ANNA, ANNA, PASSWORD, protocol=ShortSessions) as sent:
         yield sent
 
 
