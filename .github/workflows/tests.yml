@@ -75,7 +75,7 @@ jobs:
     steps:
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.14"
+          python-version: "3.15"
       - uses: actions/checkout@v4
         with:
           persist-credentials: false

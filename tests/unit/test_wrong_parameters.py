@@ -35,7 +35,7 @@ def refusals(state):
     return readiness(services.find_problems(state), "alice").switchover
 
 
-@pytest.mark.parametrize("agent, parameter", all_parameters())
+@pytest.mark.parametrize("agent, parameter", list(all_parameters()))
 def test_wrong_value_is_not_green(agent, parameter, capfd, monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(run, "Machine", FakeMachine)
