@@ -19,7 +19,8 @@ from dovecot_site import PASSWORD
 from drbd_pair import USER, VOLUME, file_system, shows, single_server, slow_down_operations, volumes
 from journeys import messages_to, reboot_active_node, repeat_until_success, succeed, switch_over
 from ledger import book
-from mailha.cluster.drbd_handler import FENCING_TIMEOUT, POWERED_OFF
+from mailha.cluster.drbd_handler import POWERED_OFF
+from mailha.cluster.drbd_rules import FENCING_TIMEOUT
 from mirrored import (LONG_PAUSE, LONG_TIMEOUT, active, disable_throttling, other, replace, task,
                       wait_for_both_copies)
 from newer_packages import add_repository, boots, finish, packages, publish

@@ -6,10 +6,13 @@ from __future__ import annotations
 import re
 
 import drbd_records
+import fake_journal
 import pytest
+from fake_journal import CALLED, LOST_IN_DRBD_9, Journal
 from fake_machine import ChildResult, FakeMachine
 
-from mailha.cluster import drbd_handler
+from mailha.cluster import drbd_consent, drbd_handler
+from mailha.node import kernel_log
 
 CIB = """<configuration><crm_config><cluster_property_set id="cib-bootstrap-options">
 <nvpair id="v" name="dc-version" value="{version}-1"/></cluster_property_set></crm_config>
@@ -40,6 +43,7 @@ class Cluster:
         self.machine = FakeMachine()
         self.constraints, self.bob, self.answers, self.version = "", ONLINE, True, "2.1.7"
         self.drbd, self.logged = SUSPENDED, []
+        self.journal = Journal(self.machine)
         monkeypatch.setattr(drbd_handler.syslog, "syslog", self.logged.append)
         answer = self.machine.children.answer
         answer(["/usr/sbin/crm_node"], stdout=b"alice\n")
@@ -134,15 +138,119 @@ def test_only_good_copy_of_a_second_volume_is_not_banned(cluster):
 @pytest.mark.parametrize("state", [("true", "offline"), ("1700000000", "0")])
 def test_promotion_does_not_wait_for_a_stopped_pacemaker(cluster, state):
     cluster.drbd, cluster.bob, cluster.answers = NEWEST, STOPPED.format(*state), False
+    cluster.journal.log(fake_journal.LOST, CALLED)
     assert cluster.fence() == drbd_handler.OUTDATED
     assert cluster.machine.clock.slept < 1 and "alice" in cluster.constraints
 
 
-def test_peer_death_does_not_time_out_the_promotion(cluster):
+def standby_without_connection(cluster, seconds, lines=(fake_journal.LOST,), **options):
+    """Let DRBD call the handler for a promotion, after the other node was fenced."""
+    cluster.drbd, cluster.bob = NEWEST, OFF
+    cluster.journal.log(*lines, ago=seconds, **options)
+    cluster.journal.log(CALLED)
+
+
+def is_refused(cluster, reason):
+    return (cluster.fence() == drbd_handler.MAY_BE_OLD and not cluster.constraints
+            and "may be older here" in cluster.logged[-1] and reason in cluster.logged[-1])
+
+
+@pytest.mark.parametrize("lines", [(fake_journal.LOST,), LOST_IN_DRBD_9])
+@pytest.mark.parametrize("seconds", [0, 3, 89])
+def test_ordinary_failover_is_promoted_at_once(cluster, seconds, lines):
+    cluster.journal.log(*lines, ago=900)
+    standby_without_connection(cluster, seconds, lines)
+    assert cluster.fence() == drbd_handler.POWERED_OFF
+    assert cluster.machine.clock.slept == 0 and "alice" in cluster.constraints
+
+
+@pytest.mark.parametrize("lines", [(fake_journal.LOST,), LOST_IN_DRBD_9])
+@pytest.mark.parametrize("bob", [OFF, ONLINE])
+def test_standby_that_was_cut_off_for_90_s_is_not_promoted(cluster, bob, lines):
+    standby_without_connection(cluster, 90, lines)
+    cluster.bob = bob
+    assert is_refused(cluster, "the limit is 90 s")
+
+
+@pytest.mark.parametrize("line", [
+    fake_journal.LOST.replace("mail", "mail2"), LOST_IN_DRBD_9[0],
+    "drbd mail: conn( WFReportParams -> NetworkFailure ) ",
+    f"blocked: IN=eth0 {fake_journal.LOST}"])
+def test_other_resource_or_failed_handshake_does_not_renew_the_copy(cluster, line):
+    standby_without_connection(cluster, 300)
+    cluster.journal.log(line)
+    assert is_refused(cluster, "the connection was lost 310 s ago")
+
+
+@pytest.mark.parametrize("drift", [-500, 500])
+@pytest.mark.parametrize("seconds, answer", [
+    (5, drbd_handler.POWERED_OFF), (130, drbd_handler.MAY_BE_OLD)])
+def test_age_does_not_depend_on_the_clocks_agreeing(cluster, drift, seconds, answer):
+    cluster.journal.drift = drift
+    standby_without_connection(cluster, seconds)
+    cluster.machine.clock.wall_offset += drift
+    assert cluster.fence() == answer
+
+
+def test_loss_that_a_stopped_journald_has_stored_late_is_still_old(cluster):
+    standby_without_connection(cluster, 200, late=199)
+    assert is_refused(cluster, "the limit is 90 s")
+
+
+def test_promotion_waits_for_a_busy_journal(cluster):
+    cluster.journal.log(fake_journal.LOST, ago=900)
+    cluster.drbd, cluster.bob = NEWEST, OFF
+    cluster.journal.log(fake_journal.LOST, CALLED, late=4)
+    assert cluster.fence() == drbd_handler.POWERED_OFF and cluster.machine.clock.slept < 5
+
+
+def test_unknown_time_counts_as_too_long(cluster):
+    cluster.journal.is_recording = False
+    standby_without_connection(cluster, 3)
+    assert is_refused(cluster, "the journal does not show")
+
+
+def test_unreadable_journal_counts_as_too_long(cluster):
+    standby_without_connection(cluster, 3)
+    cluster.machine.children.answer(kernel_log.NEWEST, code=1, stderr=b"Bad message\n")
+    assert cluster.fence() == drbd_handler.MAY_BE_OLD and "Bad message" in cluster.logged[0]
+
+
+def test_slow_pings_shorten_the_limit(cluster):
+    cluster.journal.ping_int = 30
+    standby_without_connection(cluster, 60)
+    assert is_refused(cluster, "the limit is 50 s")
+
+
+def test_constraint_allows_a_late_promotion_while_the_peer_is_online(cluster):
+    standby_without_connection(cluster, 900)
+    cluster.bob, cluster.constraints = ONLINE, OUR_CONSTRAINT
+    assert cluster.fence() == drbd_handler.OUTDATED
+
+
+def test_no_promotion_without_proof(cluster):
     """Pacemaker fences only after the promotion has ended, and its timeout is 90 s."""
-    cluster.drbd, cluster.bob = NEWEST, LOST
-    assert cluster.fence() == drbd_handler.GONE
-    assert cluster.machine.clock.slept < 80 and "alice" in cluster.constraints
+    standby_without_connection(cluster, 0)
+    cluster.bob = LOST
+    assert is_refused(cluster, "has not been fenced") and cluster.machine.clock.slept < 80
+
+
+def test_no_promotion_without_proof_if_the_first_query_of_drbd_fails(cluster):
+    standby_without_connection(cluster, 0)
+    cluster.bob = LOST
+    answers = iter([ChildResult(10, b"")])
+    cluster.machine.children.answer(["drbdsetup", "status"], function=lambda ran: next(
+        answers, ChildResult(0, drbd_records.output(*NEWEST).encode())))
+    assert is_refused(cluster, "has not been fenced")
+
+
+@pytest.mark.parametrize("state", [NEWEST, MAYBE_OLD])
+@pytest.mark.parametrize("bob, is_promoted", [(OFF, True), (ONLINE, False), (LOST, False)])
+def test_consent_of_a_takeover_counts_only_if_the_peer_is_off(cluster, state, bob, is_promoted):
+    standby_without_connection(cluster, 900)
+    cluster.drbd, cluster.bob = state, bob
+    cluster.machine.files.locked_by_others.add(f"{drbd_consent.DIRECTORY}/{drbd_consent.UNIT}")
+    assert (cluster.fence() == drbd_handler.POWERED_OFF) == is_promoted == bool(cluster.constraints)
 
 
 def test_constraint_of_the_peer_is_not_replaced(cluster):

@@ -26,6 +26,8 @@ boot_order    an ordering cycle that keeps the cluster from starting at boot
 stonith       decides whether fencing allows this node to start a service
 disks         which disks are mounted after the guard starts, and where else they are mounted
 mirrors       the constraint that names the node with the newest DRBD data
+drbd_rules    decides whether a DRBD copy without a connection is the newest
+drbd_consent  passes the administrator's consent from `mailha takeover` to the handler
 drbd_handler  the fence-peer handler of DRBD
 guard         ocf:mailha:fencing-guard
 """

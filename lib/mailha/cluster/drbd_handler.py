@@ -6,8 +6,9 @@ writes until the handler exits. The handler adds a location constraint that allo
 on this node. The peer is therefore unable to take over by the time that this node acknowledges a
 message which the peer does not have.
 
-DRBD also calls "fence-peer" before it promotes a node that is not connected. When both copies are
-in sync again, DRBD calls "unfence-peer", and the handler removes the constraint.
+DRBD also calls "fence-peer" before it promotes a node that is not connected; drbd_rules.py decides
+whether that copy may serve. When both copies are in sync again, DRBD calls "unfence-peer", and the
+handler removes the constraint.
 
 The handler works with DRBD 8.4 and 9, and with Pacemaker 2.0 to 3.0.
 """
@@ -20,10 +21,11 @@ import sys
 import syslog
 from typing import Callable, Mapping
 
-from mailha.cluster import cib, mirrors, pacemaker
+from mailha.cluster import cib, drbd_consent, drbd_rules, mirrors, pacemaker
 from mailha.cluster.absence import FencedPeers
+from mailha.cluster.drbd_rules import FENCING_TIMEOUT, Peer, Verdict
 from mailha.common import errors
-from mailha.node import drbd
+from mailha.node import drbd, drbd_contact, kernel_log
 from mailha.node.machine import Machine
 
 FAILED = 1
@@ -32,17 +34,14 @@ OUTDATED = 4
 """Exit code: the peer is running, and its copy is outdated. DRBD continues."""
 GONE = 5
 """Exit code: the peer is unreachable. DRBD continues only if a local disk is already UpToDate."""
+MAY_BE_OLD = 6
+"""Exit code: DRBD refuses the promotion, and marks the local disk Outdated until the peer connects.
+
+After FAILED, DRBD and its resource agent would try again until the promotion times out.
+"""
 POWERED_OFF = 7
 """Exit code: the peer is powered off. DRBD continues."""
 
-FENCING_TIMEOUT = 120.0
-"""Guarantee: writes wait at most this many seconds for a lost node to be fenced.
-
-Writes then resume without fencing. A peer that has lost power together with its BMC can never be
-fenced, and that must not bring the mail service down. If the peer is in fact still running, it will
-have fenced this node by then, unless the BMCs are unreachable too. docs/guarantees.md describes
-what is lost in that case.
-"""
 PROMOTION_FENCING_TIMEOUT = 60.0
 """Seconds to wait for a lost node to be fenced if DRBD calls the handler for a promotion.
 
@@ -57,6 +56,8 @@ The two timeouts together must stay below 600 s, after which drbdadm kills the h
 """
 REMOVAL_TIMEOUT = 30.0
 """Timeout for removing the constraint, in seconds. DRBD sends no data in the meantime."""
+JOURNAL_TIMEOUT = 10.0
+"""Seconds to wait for a busy journal before a promotion is refused."""
 RETRY_PAUSE = 1.0
 QUERY_TIMEOUT = 30.0
 """Timeout for one Pacemaker or DRBD query, in seconds. It allows for a busy node."""
@@ -66,12 +67,14 @@ REPLY_TIMEOUT = 5.0
 A dead node never replies, so the handler retries until Pacemaker has fenced that node.
 """
 
+_MAY_BE_OLDER = "may be older here than on the other node"
+
 
 def fence(machine: Machine, resource: str, peers: set[str]) -> int:
     """Keep the other nodes from being promoted, and return the exit code for DRBD.
 
     At first, every peer must either know of the constraint or be proven off. If that takes too
-    long, the handler adds the constraint without such proof.
+    long, a Primary adds the constraint without such proof, and a Secondary is refused.
 
     resource: the DRBD resource.
     peers: DRBD's names for the nodes that hold the other copies.
@@ -134,24 +137,16 @@ def _try_fence(machine: Machine, resource: str, peers: set[str], fenced_peers: F
     # Pacemaker notices a dead node later than DRBD does, so verify that these nodes still reply.
     for node in online_peers:
         _require_answer(machine, node, states)
+    if not require_proof:
+        peer = Peer.UNKNOWN
+    else:
+        peer = Peer.RUNNING if running_peers == peer_nodes else Peer.OFF
     with mirrors.locked(machine, resource):
-        node_with_newest_data = mirrors.node_with_newest_data(cib.read(machine, QUERY_TIMEOUT),
-                                                              resource)
-        if node_with_newest_data not in ("", this_node):
-            _log(resource, f"is newer on {node_with_newest_data}")
-            return FAILED
-        # After OUTDATED or POWERED_OFF, DRBD marks a Consistent local disk UpToDate, even if its
-        # data is old. So continue only if the local data is known to be the newest: either DRBD
-        # says so, or the constraint names this node. The constraint counts only if all peers are
-        # running, because the CIB of an isolated node may be stale.
-        mirror = drbd.status(machine, QUERY_TIMEOUT).get(resource)
-        if not (mirror and mirror.is_up_to_date
-                or node_with_newest_data and running_peers == peer_nodes):
-            _log(resource, "may be older here than on the other node: bring that node online too")
-            # GONE stops DRBD only if no local disk is UpToDate. If a resource has several disks
-            # and some of them are UpToDate, it takes FAILED to stop DRBD.
-            return FAILED if mirror and drbd.UP_TO_DATE in mirror.own else GONE
-        if not node_with_newest_data:
+        newest = mirrors.node_with_newest_data(cib.read(machine, QUERY_TIMEOUT), resource)
+        refusal = _refusal(machine, resource, peer, newest, this_node)
+        if refusal:
+            return refusal
+        if not newest:
             mirrors.add_constraint(machine, configuration, resource, this_node, QUERY_TIMEOUT)
     # Ask the peers again. Cluster messages arrive in order, so a node that replies now has also
     # received the constraint.
@@ -162,6 +157,60 @@ def _try_fence(machine: Machine, resource: str, peers: set[str], fenced_peers: F
     if mirrors.remove_constraint_if_in_sync(machine, resource, QUERY_TIMEOUT):
         _log(resource, f"may be promoted only on {this_node} until the copies are in sync again")
     return GONE if not require_proof else OUTDATED if running_peers else POWERED_OFF
+
+
+def _refusal(machine: Machine, resource: str, peer: Peer, newest: str, this_node: str
+             ) -> int | None:
+    """Return the exit code that keeps DRBD from writing alone; None if it may.
+
+    After OUTDATED or POWERED_OFF, DRBD marks a Consistent local disk UpToDate, even if its data is
+    old. So this function is the last check.
+
+    newest: the node that the constraint names.
+    """
+    mirror = drbd.status(machine, QUERY_TIMEOUT).get(resource)
+    verdict = drbd_rules.judge(mirrors.own_copy(mirror, newest, this_node), peer,
+                               has_consent=drbd_consent.is_given(machine))
+    if verdict is Verdict.ALLOWED:
+        return None
+    if verdict is Verdict.PEER_IS_NEWER:
+        _log(resource, f"is newer on {newest}")
+        return FAILED
+    if verdict is Verdict.OF_ANY_AGE:
+        _log(resource, f"{_MAY_BE_OLDER}: bring that node online too")
+        # GONE stops DRBD only if no local disk is UpToDate. If a resource has several disks and
+        # some of them are UpToDate, it takes FAILED to stop DRBD.
+        return FAILED if mirror and drbd.UP_TO_DATE in mirror.own else GONE
+    if mirror and mirror.is_connected:
+        return None     # DRBD has reconnected, and ignores the exit code
+    if verdict is Verdict.NO_PROOF:
+        doubt = "that node does not answer, and has not been fenced"
+    else:
+        doubt = _why_not_recent(machine, resource)
+    if not doubt:
+        return None
+    _log(resource, f"{_MAY_BE_OLDER}: {doubt}. Bring that node online, or run 'mailha takeover'")
+    return MAY_BE_OLD
+
+
+def _why_not_recent(machine: Machine, resource: str) -> str:
+    """Return why the peer may have accepted mail alone; "" if it cannot have begun yet.
+
+    The connection may have been lost a moment ago, so the journal gets time to show that.
+    """
+    limit = drbd_rules.promotion_limit(drbd_contact.notice_time(machine, resource, QUERY_TIMEOUT))
+    deadline = machine.clock.monotonic() + JOURNAL_TIMEOUT
+    while True:
+        loss = drbd_contact.last_loss(machine, resource, QUERY_TIMEOUT)
+        if loss and loss.age < limit:
+            _log(resource, f"lost its connection {loss.age:.0f} s ago, so this copy is the newest")
+            return ""
+        if machine.clock.monotonic() >= deadline:
+            break
+        machine.clock.sleep(kernel_log.PAUSE)
+    if loss is None:
+        return "the journal does not show when the connection was lost"
+    return f"the connection was lost {loss.age:.0f} s ago, and the limit is {limit:.0f} s"
 
 
 def _try_unfence(machine: Machine, resource: str) -> int:

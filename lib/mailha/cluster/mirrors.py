@@ -18,6 +18,7 @@ from typing import Callable, Iterator, Mapping, Sequence
 from mailha.cluster import cib, pacemaker
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import started_after
+from mailha.cluster.drbd_rules import Copy, Newest
 from mailha.common import errors
 from mailha.node import drbd
 from mailha.node.machine import Machine
@@ -46,6 +47,25 @@ def node_with_newest_data(configuration: Cib, resource: str) -> str:
     """Return the only node that may be promoted; "" if there is no such constraint."""
     expression = configuration.by_id(f"{constraint(resource)}-node")
     return "" if expression is None else expression.get("value", "")
+
+
+def own_copy(mirror: drbd.Mirror | None, newest: str, this_node: str) -> Copy:
+    """Return what is known about this node's copy.
+
+    mirror: None while the resource is stopped. newest: the node that the constraint names.
+    """
+    named = {"": Newest.NONE, this_node: Newest.HERE}.get(newest, Newest.PEER)
+    if mirror is None:
+        return Copy(is_primary=False, is_up_to_date=False, is_outdated=False, is_ahead=False,
+                    newest=named)
+    return Copy(is_primary=mirror.is_primary, is_up_to_date=mirror.is_up_to_date,
+                is_outdated=drbd.OUTDATED in mirror.own, is_ahead=mirror.is_ahead, newest=named)
+
+
+def resources(configuration: Cib) -> list[str]:
+    """Return the names of the cluster's DRBD resources."""
+    return [primitive.value("drbd_resource") for primitive in all_resources(configuration)
+            if primitive.agent == AGENT]
 
 
 def clone_of(configuration: Cib, resource: str) -> str:

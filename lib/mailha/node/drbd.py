@@ -28,6 +28,8 @@ OTHER_ERROR = 20
 """The exit code of drbdsetup if the kernel has no DRBD, but also for other errors."""
 
 UP_TO_DATE = "UpToDate"
+CONSISTENT = "Consistent"
+OUTDATED = "Outdated"
 DISKLESS = "Diskless"
 
 STAND_ALONE = "StandAlone"

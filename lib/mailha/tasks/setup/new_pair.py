@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 from typing import Sequence
 
-from mailha.cluster import drbd_handler
+from mailha.cluster import drbd_rules
 from mailha.common import errors
 from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
@@ -54,7 +54,7 @@ SELF_RESTART_NOTE = (
 
 DRBD_WAIT_NOTE = (
     "If the standby dies and cannot be fenced, for example together with its BMC or its host, DRBD "
-    f"suspends all writes for {drbd_handler.FENCING_TIMEOUT:.0f} s, and no mail is accepted. "
+    f"suspends all writes for {drbd_rules.FENCING_TIMEOUT:.0f} s, and no mail is accepted. "
     "A watchdog shortens that wait: see /usr/share/doc/mailha/docs/watchdog.md."
 )
 
