@@ -44,7 +44,7 @@ def alone(node, monkeypatch):  # noqa: F811
     ("Consistent", "", [], "may be older"),
     ("UpToDate", "", [], "may be older"),
     ("Consistent", newest("bob"), [], "is older than the copy on bob"),
-    ("Outdated", newest("alice"), [], "is older than the copy on bob"),
+    ("Outdated", newest("alice"), [], "may be older"),
     ("Outdated", "", ["--accept-data-loss"], ""),
     ("Inconsistent", newest("alice"), ["--accept-data-loss"], "file system is incomplete")])
 def test_takeover_requires_the_newest_drbd_copy(alone, state, constraint, option, words):
@@ -52,7 +52,7 @@ def test_takeover_requires_the_newest_drbd_copy(alone, state, constraint, option
                                                       constraints=constraint))
     alone.children.answer(["drbdadm", "dstate"], stdout=drbd_records.output(
         *drbd_records.find(dstate=state), "drbdadm dstate mail").encode())
-    result = call(alone, "takeover", "--dry-run", *option)
+    result = call(alone, "takeover", "--dry-run", "--yes", *option)
     assert result.code == bool(words) and words in result.err
 
 

@@ -3,18 +3,24 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import io
 import json
+import struct
+import time
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import drbd_records
+import fake_journal
 import pytest
+from fake_machine import ChildResult
 from fake_pair import interrupted, isolation, serving_pair
 
-from mailha.cluster import mirrors
+from mailha.cluster import drbd_consent, mirrors
 from mailha.console import questions
-from mailha.node import drbd
+from mailha.node import drbd, kernel_log
 from mailha.node.commands import ChildMissing
 from mailha.steps.drbd import NAME
 from mailha.tasks.takeover import plan
@@ -135,6 +141,101 @@ def test_outdated_copy_becomes_the_current_one():
         assert mirrors.constraint(NAME) not in pair.cluster.constraints
         # Pacemaker's agent must do the real promotion.
         assert pair.bob.drbd.disk == drbd.UP_TO_DATE and not pair.bob.drbd.is_primary
+
+
+def with_dead_power_supply():
+    """Return a pair whose standby is UpToDate, and has lost the contact ten minutes ago."""
+    pair = without_alice(serving_pair(mirror=NAME))
+    pair.bob.kernel_log.log(fake_journal.LOST, ago=600)
+    return pair
+
+
+def says_time_of_loss(text, lost_at):
+    moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(lost_at))
+    return f"at {moment}, 10 min ago. If alice died then, nothing is lost" in " ".join(text.split())
+
+
+@pytest.fixture
+def has_consent():
+    """The product runs in this process, which loses its lock when it closes the file."""
+    with contextlib.ExitStack() as files:
+
+        def is_locked(machine):
+            path = machine.path(f"{drbd_consent.DIRECTORY}/{drbd_consent.COMMAND}")
+            query = struct.pack("hhqqi4x", fcntl.F_WRLCK, 0, 0, 0, 0)
+            answer = fcntl.fcntl(files.enter_context(path.open()), fcntl.F_OFD_GETLK, query)
+            return struct.unpack_from("h", answer)[0] != fcntl.F_UNLCK
+
+        yield is_locked
+
+
+def test_yes_alone_does_not_trust_a_standby_that_is_up_to_date():
+    pair = with_dead_power_supply()
+    lost_at = pair.clock.wall() - 600
+    result = pair.run(TAKEOVER, on="bob", stdin="alice\n")
+    assert result.code == 1 and plan.ACCEPT_DATA_LOSS_OPTION in result.err
+    assert says_time_of_loss(result.err, lost_at)
+    assert (pair.cluster.active, pair.cluster.lost) == ("", {"alice"})
+
+
+@pytest.mark.parametrize("answer, active", [("y", "bob"), ("n", "")])
+def test_screen_shows_the_time_of_the_loss_and_asks(answer, active):
+    pair = with_dead_power_supply()
+    lost_at = pair.clock.wall() - 600
+    result = pair.run("takeover", on="bob", stdin=f"{answer}\nalice\n")
+    screen, prompt, _ = result.out.partition("accept that mail may be missing [y/n]")
+    assert says_time_of_loss(screen, lost_at) and prompt and pair.cluster.active == active
+
+
+@pytest.mark.parametrize("was_complete", [True, False])
+def test_outdated_copy_is_called_complete_only_if_the_handler_has_marked_it(was_complete):
+    """DRBD also marks a copy Outdated when a resync begins."""
+    pair = with_dead_power_supply()
+    pair.bob.execute("drbdadm", "down", NAME)
+    pair.bob.drbd.disk = "Outdated"
+    ago = 400 if was_complete else 800
+    pair.bob.kernel_log.log(
+        fake_journal.OUTDATED_BY_HANDLER, ago=ago, priority=fake_journal.WARNING
+    )
+    lost_at = pair.clock.wall() - 600
+    result = pair.run("takeover", on="bob", stdin="y\nalice\n")
+    assert says_time_of_loss(result.out, lost_at) == was_complete and pair.cluster.active == "bob"
+
+
+def test_broken_journal_does_not_prevent_the_takeover():
+    pair = with_dead_power_supply()
+    pair.bob.children.answer(kernel_log.NEWEST, code=1, stderr=b"Bad message\n")
+    result = pair.run("takeover", on="bob", stdin="y\nalice\n")
+    assert "It is unknown whether alice" in result.out and pair.cluster.active == "bob"
+
+
+def test_known_loss_is_not_accepted_at_a_prompt():
+    result = with_outdated_copy().run("takeover", on="bob", stdin="y\nalice\n")
+    assert result.code == 1 and "is older than the copy on alice" in result.err
+
+
+@pytest.mark.parametrize("name", ["alice", "no"])
+def test_handler_has_the_consent_only_while_pacemaker_may_promote(monkeypatch, has_consent, name):
+    pair, seen = with_dead_power_supply(), {}
+
+    def type_name(prompt, remedy):
+        seen["prompt"] = has_consent(pair.bob)
+        return name
+
+    def confirm_fencing(node, confirm=pair.cluster.confirm_fencing):
+        seen["confirmation"] = has_consent(pair.bob)
+        confirm(node)
+
+    def fail_to_fence(ran):
+        seen["fencing"] = has_consent(pair.bob)
+        return ChildResult(1, b"")
+
+    monkeypatch.setattr(questions, "read", type_name)
+    monkeypatch.setattr(pair.cluster, "confirm_fencing", confirm_fencing)
+    pair.bob.children.answer(["stonith_admin", "--fence"], function=fail_to_fence)
+    pair.run(f"{TAKEOVER} {plan.ACCEPT_DATA_LOSS_OPTION}", on="bob")
+    assert seen["fencing"] and not seen["prompt"] and not has_consent(pair.bob)
+    assert seen.get("confirmation", False) == (name == "alice")
 
 
 def test_status_does_not_call_fencing_ready_while_a_lost_node_is_not_fenced():

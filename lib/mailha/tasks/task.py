@@ -33,6 +33,8 @@ from mailha.tasks.safeguard import Safeguard
 
 NO_TERMINAL_REMEDY = "run the command in a terminal, or with --yes"
 
+PROMPT = "begin"
+
 HANDED_OVER = 3
 """The exit code if the task continues on the other node."""
 
@@ -150,11 +152,11 @@ def confirm_plan(terminal: Terminal, options: argparse.Namespace, introduction: 
     return confirm(terminal, options)
 
 
-def confirm(terminal: Terminal, options: argparse.Namespace) -> bool:
+def confirm(terminal: Terminal, options: argparse.Namespace, prompt: str = PROMPT) -> bool:
     """Return True to start the plan, False in a dry run. Raises errors.Failed if declined."""
     if options.dry_run:
         terminal.say("Nothing was changed.")
-    elif not options.yes and not questions.ask_yes_no("begin", NO_TERMINAL_REMEDY):
+    elif not options.yes and not questions.ask_yes_no(prompt, NO_TERMINAL_REMEDY):
         raise errors.Failed("nothing was changed")
     return not options.dry_run
 

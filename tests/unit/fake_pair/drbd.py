@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Interface
 
 import drbd_records
+from fake_journal import Journal
 from fake_pair import disks
 from fake_pair.registry import on, program, script
 
@@ -44,6 +45,7 @@ class Copy:
 @on("new")
 def install(machine):
     machine.drbd = Copy()
+    machine.kernel_log = Journal(machine)
 
 
 @on("serving pair")

@@ -7,10 +7,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 
 from mailha.cluster import mirrors, pacemaker, quorum, witness
-from mailha.cluster.cib import all_resources
 from mailha.common import errors
-from mailha.node import drbd
-from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.pair.waiting import wait_until
@@ -19,6 +16,7 @@ from mailha.status.gather import View
 from mailha.steps.roles import QUERY_TIMEOUT, SetService
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
+from mailha.tasks.takeover import copies
 from mailha.tasks.takeover.steps import ContinueAlone, RaiseEpoch, UseLocalCopy, WaitForMail
 
 ACCEPT_DATA_LOSS_OPTION = "--accept-data-loss"
@@ -81,7 +79,7 @@ def _find_sign_of_life(machine: Machine, view: View, other: str, doubts: set[str
     state = pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower())
     if state in (pacemaker.ONLINE, pacemaker.STOPPED):
         return "it is a Corosync member"
-    if any(mirror.is_connected for mirror in _running_mirrors(machine, view).values()):
+    if any(mirror.is_connected for mirror in copies.running(machine, view).values()):
         return "DRBD is connected to it"
     addresses = _possible_addresses(machine, view, other)
     probes = []
@@ -130,75 +128,16 @@ def _responds(machine: Machine, address: str, port: int) -> bool:
     return True
 
 
-def _drbd_resources(view: View) -> list[str]:
-    """Return the names of the cluster's DRBD resources."""
-    return [
-        resource.value("drbd_resource")
-        for resource in all_resources(view.situation.cib)
-        if resource.agent == mirrors.AGENT
-    ]
-
-
-def _running_mirrors(machine: Machine, view: View) -> dict[str, drbd.Mirror]:
-    return drbd.status(machine, QUERY_TIMEOUT) if _drbd_resources(view) else {}
-
-
 def are_writes_suspended(machine: Machine, view: View) -> bool:
     """Return True if DRBD lets no write pass until the other node is fenced."""
-    return any(mirror.waits_for_fencing for mirror in _running_mirrors(machine, view).values())
-
-
-def data_loss_risk(machine: Machine, view: View, other: str) -> str:
-    """Return why this node's DRBD copy may be missing mail, or "" if it is provably the newest.
-
-    The disk state alone cannot tell: without its peer, DRBD reports both a stale copy and the
-    newest one as Consistent. So this also reads the constraint that names the node with the newest
-    data.
-
-    Raises errors.Failed for a copy that cannot be used at all.
-    """
-    running_mirrors = _running_mirrors(machine, view)
-    risks = []
-    for name in _drbd_resources(view):
-        mirror = running_mirrors.get(name)
-        states = set(mirror.own) if mirror else _stored_disk_states(machine, name)
-        unusable = states - {drbd.UP_TO_DATE, "Consistent", "Outdated"}
-        if unusable or not states:
-            raise errors.Failed(
-                f"this node's copy of the DRBD resource '{name}' is "
-                f"{min(unusable, default='missing')}, so its file system is incomplete",
-                remedy=f"repair {other}, or restore a backup",
-            )
-        node_with_newest_data = mirrors.node_with_newest_data(view.situation.cib, name)
-        if "Outdated" in states or node_with_newest_data not in ("", view.situation.here):
-            risks.append(
-                f"this node's copy of the DRBD resource '{name}' is older than the copy on {other}"
-            )
-        elif not node_with_newest_data and not (mirror and mirror.is_up_to_date):
-            risks.append(
-                f"this node's copy of the DRBD resource '{name}' may be older than the "
-                f"copy on {other}"
-            )
-    return next(iter(risks), "")
-
-
-def _stored_disk_states(machine: Machine, name: str) -> set[str]:
-    """Return the disk states in the metadata of a DRBD resource that is down."""
-    try:
-        output = machine.children.run(["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT).stdout
-    except ChildFailed as error:
-        if b"No valid meta data" not in error.stderr:
-            raise
-        return set()
-    # If the resource has come up meanwhile, each line is "OWN/PEER".
-    return {line.partition("/")[0] for line in output.decode().split()}
+    return any(mirror.waits_for_fencing for mirror in copies.running(machine, view).values())
 
 
 def steps(machine: Machine, view: View) -> list[Step]:
     """Return the steps that start the mail service once the other node is off."""
     here = view.situation.here
     planned: list[Step] = [RaiseEpoch(machine)]
-    for name in _drbd_resources(view):
+    for name in mirrors.resources(view.situation.cib):
         planned.append(UseLocalCopy(machine, name, here))
     planned.append(ContinueAlone(machine))
     if here in view.situation.status.standby:
