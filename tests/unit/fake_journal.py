@@ -67,9 +67,9 @@ class Journal:
                 }
             )
 
-    def overrun(self):
+    def overrun(self, ago=0.0):
         """Add journald's report of lost messages."""
-        self.log("Missed 812 kernel messages")
+        self.log("Missed 812 kernel messages", ago=ago)
         self.entries[-1]["MESSAGE_ID"] = kernel_log.OVERRUN_QUERY[-1].partition("=")[2]
 
     def _newest(self, ran):

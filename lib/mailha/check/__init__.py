@@ -9,6 +9,7 @@ fencing, power, reboot              fencing devices
 sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
 disks, space, addresses             disks and floating addresses
 disk_access, shared_disks           whether each node can read the shared disk
+promotion, old_copies               whether DRBD would refuse an old copy, and allow a failover
 groups          a database that can run on another node than its mail server
 hidden_mail     mail below a mount point
 nodes, site, companions, postfix    differences between the nodes

@@ -12,7 +12,8 @@ from typing import Callable, Iterable
 
 from mailha.check import (certificates, clients, companions, config_sync, disk_access, firewalld,
                           hidden_mail, link_check, local_mail, logins, mailboxes, next_start,
-                          orphans, ports, sbd, selinux, settings, site, system, watch_settings)
+                          orphans, ports, promotion, sbd, selinux, settings, site, system,
+                          watch_settings)
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
                                UnitFacts, local_disks, shared_disks)
@@ -80,6 +81,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     if cib is not None:
         cluster = cib
         parts += [lambda: _add_disks(machine, cluster, facts),
+                  lambda: _add_promotion(machine, cluster, facts),
                   lambda: facts.hidden_mail.extend(hidden_mail.collect(machine, cluster)),
                   lambda: _add_units(machine, cluster, facts),
                   lambda: (_add_site if site.has_site(cluster) else _add_companions)(
@@ -189,6 +191,10 @@ def _add_mirrors(machine: Machine, cib: Cib, facts: Facts) -> None:
             name = resource.value("drbd_resource")
             if lost := _lost_disks(machine, facts.node, name, running.get(name)):
                 facts.lost_disks[name] = lost
+
+
+def _add_promotion(machine: Machine, cib: Cib, facts: Facts) -> None:
+    facts.promotion = promotion.collect(machine, cib, facts.unknown)
 
 
 def _lost_disks(machine: Machine, node: str, resource: str, mirror: drbd.Mirror | None

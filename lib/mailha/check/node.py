@@ -18,6 +18,7 @@ from mailha.check.logins import Logins
 from mailha.check.needs.facts import NeedsFacts
 from mailha.check.next_start import StartProblem
 from mailha.check.ports import PortFacts
+from mailha.check.promotion import PromotionFacts
 from mailha.check.sbd import SbdFacts
 from mailha.check.selinux import SelinuxFacts
 from mailha.check.site import SiteFacts
@@ -122,6 +123,7 @@ class Facts:
     files: two digests for each path, one with this node's names left in and one with them masked.
     mirrors: for each DRBD resource, why another node could not take it over, or "".
     lost_disks: for each DRBD resource that lacks a disk on this node.
+    promotion: see mailha.check.promotion.
     hidden_mail: see mailha.check.hidden_mail.
     addresses: all addresses of the node.
     sources: the fixed addresses from which it reaches the Internet.
@@ -165,6 +167,7 @@ class Facts:
     passwords: Passwords | None = None
     mirrors: dict[str, str] = field(default_factory=dict)
     lost_disks: dict[str, LostDisks] = field(default_factory=dict)
+    promotion: PromotionFacts = field(default_factory=PromotionFacts)
     hidden_mail: list[str] = field(default_factory=list)
     addresses: list[str] = field(default_factory=list)
     sources: list[str] = field(default_factory=list)

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 
 import mailha
 from mailha.check import (addresses, clients, cluster, config_sync, disks, fencing, firewalld, flow,
-                          groups, hidden_mail, mailboxes, nodes, ports, power, reach, reboot,
-                          routed, selinux, services, shared_disks, site, space, watchdog)
+                          groups, hidden_mail, mailboxes, nodes, old_copies, ports, power, reach,
+                          reboot, routed, selinux, services, shared_disks, site, space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.collecting import collect, collect_quickly
 from mailha.check.node import Facts, parse
@@ -282,6 +282,7 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                        *clients.find_problems(situation.cib, {
                            node: facts.clients for node, facts in situation.facts.items()}),
                        *shared_disks.find_problems(situation),
+                       *old_copies.find_problems(situation),
                        *hidden_mail.find_problems({node: facts.hidden_mail
                                                    for node, facts in situation.facts.items()},
                                                   has_site=site.has_site(situation.cib)),

@@ -22,6 +22,7 @@ power         calls a fence agent to read the power state or to power off
 watchdog      the settings of sbd and of the witness, and the rules for them
 absence       verifies that a node is off after fencing by its watchdog
 boot          the delay before a rebooted node rejoins the cluster
+fencing_time  how long fencing takes if only the last level works
 boot_order    an ordering cycle that keeps the cluster from starting at boot
 stonith       decides whether fencing allows this node to start a service
 disks         which disks are mounted after the guard starts, and where else they are mounted

@@ -51,6 +51,10 @@ NO_FAILOVER = Effect(Takeover.IMPOSSIBLE, stops_switchover=False, stops_maintena
                      stops_drill=True, elsewhere=None)
 """A failure would not be recovered. A switchover to a node that is in service still works."""
 
+NO_FAILOVER_TO_NODE = replace(NO_FAILOVER, elsewhere=NO_EFFECT)
+FAILOVER_TO_NODE_AT_RISK = replace(FAILOVER_AT_RISK, elsewhere=NO_EFFECT)
+"""These two apply only if the finding names the node that would take over."""
+
 NO_SPARE_VOTE = replace(NO_FAILOVER, stops_drill=False)
 """The same, for lack of a vote. A drill that costs a vote counts the votes itself."""
 

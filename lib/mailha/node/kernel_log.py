@@ -35,6 +35,9 @@ NO_MATCH = 1
 ARRIVAL_TIMEOUT = 3.0
 """Seconds within which a running journald stores a message of the kernel."""
 
+BOOT_TIME = 60.0
+"""Seconds in which a large machine logs more than the buffer holds before journald runs."""
+
 PAUSE = 0.2
 
 
@@ -87,7 +90,8 @@ def is_recorded(machine: Machine, timeout: float) -> bool:
 
 def has_lost_messages(machine: Machine, timeout: float) -> bool:
     """Return True if the kernel has outrun journald within the last day. Raises errors.Failed."""
-    return bool(_query(machine, OVERRUN_QUERY, timeout))
+    report = _query(machine, OVERRUN_QUERY, timeout)
+    return int(report.get("__MONOTONIC_TIMESTAMP", 0)) / 1e6 > BOOT_TIME
 
 
 def _query(machine: Machine, command: Sequence[str], timeout: float) -> dict[str, str]:

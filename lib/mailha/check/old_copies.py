@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Would DRBD refuse an old copy, and still allow an ordinary failover?
+
+The facts are in mailha.check.promotion, and DRBD's rules in mailha.cluster.drbd_rules.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator
+
+from mailha.check.cluster import Situation
+from mailha.check.promotion import PromotionFacts
+from mailha.cluster import boot, devices, drbd_rules, fencing_time, mirrors, watchdog
+from mailha.cluster.cib import CibNode
+from mailha.findings import catalog
+from mailha.findings.finding import WARNING, Finding
+
+_NEEDS_A_PERSON = (
+    "DRBD then cannot tell that its copy is the newest, and the mail waits for the other node or "
+    "for 'mailha takeover'."
+)
+
+
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the findings about a pair with DRBD."""
+    if not situation.is_pair or not mirrors.resources(situation.cib):
+        return
+    for node, facts in situation.facts.items():
+        yield from _unprotected(node, facts.promotion)
+        yield from _without_evidence(node, facts.promotion)
+    for member in situation.cib.members():
+        yield from _slow_fencing(situation, member)
+
+
+def _unprotected(node: str, facts: PromotionFacts) -> Iterator[Finding]:
+    for resource, lines in facts.missing.items():
+        if lines:
+            yield Finding(
+                catalog.MIRROR_UNPROTECTED,
+                WARNING,
+                f"DRBD's '{resource}' on {node} lacks: {' '.join(lines)}",
+                "A copy that lacks acknowledged mail can take over.",
+                f"add that as 'man mailha-drbd' shows, and run: drbdadm adjust {resource}",
+                node,
+            )
+
+
+def _without_evidence(node: str, facts: PromotionFacts) -> Iterator[Finding]:
+    if not facts.is_logged:
+        yield Finding(
+            catalog.MIRROR_NOT_LOGGED,
+            WARNING,
+            f"the journal on {node} does not record the kernel's messages",
+            f"It would not show when the other node was lost. {_NEEDS_A_PERSON}",
+            "remove ReadKMsg=no, Storage=none and a MaxLevelStore below info from journald.conf, "
+            "and run: systemctl restart systemd-journald",
+            node,
+        )
+    elif facts.is_log_overrun:
+        yield Finding(
+            catalog.MIRROR_LOG_OVERRUN,
+            WARNING,
+            f"the journal on {node} has missed messages of the kernel within the last day",
+            f"It may miss the moment at which the other node is lost. {_NEEDS_A_PERSON}",
+            "'journalctl -k' shows what logs so much; give a firewall's log rules a rate limit",
+            node,
+        )
+
+
+def _slow_fencing(situation: Situation, node: CibNode) -> Iterator[Finding]:
+    notice_time = max(facts.promotion.notice_time for facts in situation.facts.values())
+    limit = drbd_rules.promotion_limit(notice_time)
+    needed = fencing_time.longest(
+        situation.cib, node, situation.corosync, _watchdog_time(situation)
+    )
+    if needed < limit:
+        return
+    remedy = "shorten the node timeout, the fencing delays or the watchdog's timeout"
+    levels = devices.levels(situation.cib, node)
+    if notice_time > drbd_rules.USUAL_NOTICE_TIME:
+        remedy = "remove ping-int and ping-timeout from DRBD's configuration"
+    elif len(levels) > 1 and fencing_time.lacks_timeout(situation.cib, levels[0][0]):
+        remedy = (
+            f"let its first level give up sooner: crm_resource -r {levels[0][0]} "
+            f"-p {fencing_time.TIMEOUT} -v {boot.FAILED_LEVEL_TIME:.0f}s"
+        )
+    yield Finding(
+        catalog.MIRROR_SLOW_FENCING,
+        WARNING,
+        f"fencing {node.name} can take {needed:.0f} s, but DRBD allows a failover only within "
+        f"{limit:.0f} s",
+        _NEEDS_A_PERSON,
+        remedy,
+    )
+
+
+def _watchdog_time(situation: Situation) -> float:
+    """Return the longest time for which a node waits for the other one's sbd; 0 without sbd."""
+    times = [0.0]
+    for facts in situation.facts.values():
+        if facts.sbd and facts.sbd.disks:
+            times.append(facts.sbd.message_wait)
+        elif facts.sbd:
+            times.append(watchdog.fencing_time(situation.cib, facts.sbd.settings))
+    return max(times)

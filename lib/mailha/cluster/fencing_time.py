@@ -1,0 +1,94 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Estimate how long it takes to fence a dead node if only its last fencing level works."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Iterable
+
+from mailha.agent.loading import FENCE_AGENTS
+from mailha.agent.values import Invalid, Seconds
+from mailha.cluster import boot, devices, watchdog
+from mailha.cluster.cib import Cib, CibNode, Resource, all_resources, property_values
+from mailha.cluster.devices import Device
+from mailha.cluster.fence_agents import WATCHDOG
+
+DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
+"""The parameters that make a device wait before it acts."""
+
+TIMEOUT = "pcmk_reboot_timeout"
+
+DEFAULT_TIMEOUT = 60.0
+"""Pacemaker's default of stonith-timeout, in seconds."""
+
+SUCCESS_TIME = 10.0
+"""Seconds for a device that works."""
+
+
+def longest(cib: Cib, node: CibNode, corosync: str, watchdog_time: float) -> float:
+    """Return the seconds from the death of a node until the other one promotes its DRBD.
+
+    corosync: the text of corosync.conf.
+    watchdog_time: the seconds after which sbd has reset the node.
+    """
+    ways = devices.ways_to_fence(cib, node, devices.configured_devices(cib, node))
+    has_watchdog_level = [watchdog.LEVEL] in devices.levels(cib, node)
+    if has_watchdog_level or not ways:
+        failing, last_time = ways, watchdog_time
+    else:
+        failing = ways[:-1]
+        last_time = sum(_success_time(cib, device, watchdog_time) for device in ways[-1])
+    # A level ends with the first device that fails.
+    failing_time = sum(_failure_time(cib, way[0]) for way in failing)
+    priority_delay = _seconds(property_values(cib, "priority-fencing-delay"))
+    until_fencing = boot.detection_time(corosync) + priority_delay
+    return until_fencing + failing_time + last_time + boot.FENCING_REPORT_TIME
+
+
+def lacks_timeout(cib: Cib, name: str) -> bool:
+    """Return True if a device that does not respond delays the next level for longer than ours."""
+    device = devices.devices(cib).get(name)
+    return device is not None and _timeout(cib, device) > boot.FAILED_LEVEL_TIME
+
+
+def _success_time(cib: Cib, device: Device, watchdog_time: float) -> float:
+    own_time = watchdog_time if device.method.kind == WATCHDOG else SUCCESS_TIME
+    return _delay(_resource(cib, device)) + own_time
+
+
+def _failure_time(cib: Cib, device: Device) -> float:
+    return _delay(_resource(cib, device)) + _timeout(cib, device)
+
+
+def _timeout(cib: Cib, device: Device) -> float:
+    """Return the seconds for a device that does not respond.
+
+    Our agents give up by themselves. Under Pacemaker, the others wait until they are killed.
+    """
+    timeout = (
+        _seconds(_resource(cib, device).values(TIMEOUT))
+        or _seconds(property_values(cib, "stonith-timeout"))
+        or DEFAULT_TIMEOUT
+    )
+    return min(timeout, boot.FAILED_LEVEL_TIME) if device.agent in FENCE_AGENTS else timeout
+
+
+def _resource(cib: Cib, device: Device) -> Resource:
+    return next(resource for resource in all_resources(cib) if resource.identifier == device.name)
+
+
+def _delay(resource: Resource) -> float:
+    """Return the longest delay of a device. pcmk_delay_base may have a value for each node."""
+    base, maximum, *of_agent = [
+        _seconds(devices.hosts_of_map(resource.value(name)).values()) for name in DELAYS
+    ]
+    return max(base, maximum) + sum(of_agent)
+
+
+def _seconds(values: Iterable[str | None]) -> float:
+    """Return the longest of some durations; 0 if none is set."""
+    durations = [0.0]
+    for value in filter(None, values):
+        with contextlib.suppress(Invalid):
+            durations.append(Seconds().parse(value))
+    return max(durations)
