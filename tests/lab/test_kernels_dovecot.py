@@ -150,11 +150,6 @@ def test_takeover_after_blackout_needs_accept_data_loss(lab, traffic):
     assert task(lab, standby, "takeover", "--yes", "--accept-data-loss").returncode == 0
     traffic.flows("after the takeover")
     lab.poweron(node)
-    shows(lab, standby, "dmesg", "Split-Brain detected")
-    traffic.flows("during the split brain")
-    assert "'man mailha-drbd', Split brain" in words(check(lab, standby))
-    runbooks.run(lab, node, "discard", MANUAL)
-    runbooks.run(lab, standby, "reconnect", MANUAL)
     assert wait_for_both_copies(lab) == standby
 
 

@@ -13,7 +13,7 @@ import secrets
 from typing import Mapping, Sequence
 
 from mailha.common import errors
-from mailha.node.drbd import Mirror, parse
+from mailha.node.drbd import OUTDATED, Mirror, parse
 from mailha.pair.node import NO_SUCH_PROGRAM, TIMEOUT, Node
 from mailha.pair.paths import DIRECTORY, MARKER, MIRRORED
 from mailha.pair.software import install_hint
@@ -55,6 +55,13 @@ LIST_DISKS = """file=$(mktemp); trap 'rm -f "$file"' EXIT; cat >"$file"
 drbdadm -c "$file" sh-ll-dev "$1"
 """
 """Reads a resource file from stdin. The trap removes the copy, which holds the shared secret."""
+
+CLEAR_OUTDATED = """trap 'drbdadm attach "$1"' EXIT
+drbdadm detach "$1"
+minors=$(drbdadm sh-minor "$1")
+for minor in $minors; do drbdadm -- --force :::::1 set-gi "minor-$minor"; done
+"""
+"""Sets the sixth field of DRBD 8.4's metadata, "was up to date", and keeps all others."""
 
 
 def require_drbd(hosts: Sequence[Node]) -> None:
@@ -325,6 +332,19 @@ def make_primary(node: Node, peer: Node) -> None:
         node.run(["drbdadm", "primary", "--force", NAME])
     else:
         node.run(["drbdadm", "primary", NAME])
+
+
+def force_primary(node: Node, resource: str) -> None:
+    """Promote a copy that does not see the other one, and may be old. Raises errors.Failed.
+
+    Forcing an Outdated disk of DRBD 8.4 begins two generations of the data at once, and forgets the
+    one that the other node has. That node would return to a split brain, although it has written
+    nothing. So the disk becomes Consistent first. DRBD still notices a true split brain.
+    """
+    mirror = status(node, resource)
+    if mirror and OUTDATED in mirror.own and release(node) < (9, 0):
+        node.script(CLEAR_OUTDATED, resource, timeout=METADATA_TIMEOUT)
+    node.run(["drbdadm", "primary", "--force", resource], timeout=METADATA_TIMEOUT)
 
 
 def stop(hosts: Sequence[Node], primary: Node) -> None:

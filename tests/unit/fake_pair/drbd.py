@@ -97,7 +97,8 @@ def recorded(state, node, command):
 
 
 def _role(machine):
-    is_primary = machine.drbd.is_primary or machine.pair.cluster.active == machine.name
+    is_active = machine.pair.cluster.active == machine.name
+    is_primary = machine.drbd.is_primary or (is_active and machine.drbd.disk != "Outdated")
     return "Primary" if is_primary else "Secondary"
 
 
@@ -218,8 +219,15 @@ def promote(machine, command):
         return recorded("in sync", "bob", "drbdadm primary mail")
     if machine.drbd.disk != UP_TO_DATE and not command.has("--force"):
         return recorded("connected, never synchronised", "alice", "drbdadm primary mail")
+    assert machine.drbd.disk != "Outdated", "the other node would return to a split brain"
     machine.drbd.is_primary, machine.drbd.disk = True, UP_TO_DATE
     return _replicate(machine)
+
+
+@script(drbd.CLEAR_OUTDATED)
+def clear_outdated(machine, command):
+    assert machine.drbd.is_up and machine.drbd.disk == "Outdated"
+    machine.drbd.disk = "Consistent"
 
 
 @program("drbdadm", "secondary")

@@ -12,6 +12,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed
 from mailha.pair.waiting import wait_until
 from mailha.site.service import MailService
+from mailha.steps.drbd import force_primary
 from mailha.steps.placement import MailPlacement
 from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep
 from mailha.steps.transitions import SERVING_TIMEOUT, SIMULATION_TIMEOUT
@@ -115,7 +116,7 @@ class UseLocalCopy(ClusterStep):
         node.attempt(["modprobe", "drbd"])  # the driver may be built in
         if not node.succeeds(["drbdadm", "status", name]):
             node.run(["drbdadm", "up", name], timeout=SERVING_TIMEOUT)
-        node.run(["drbdadm", "primary", "--force", name], timeout=SERVING_TIMEOUT)
+        force_primary(node, name)
         # This fails if Pacemaker has mounted the disk meanwhile.
         node.attempt(["drbdadm", "secondary", name], timeout=SERVING_TIMEOUT)
         self._cluster.resource(clone, "--cleanup")
