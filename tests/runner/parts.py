@@ -51,6 +51,7 @@ GATE = (
     # A real DRBD and SAN. On two cores, two of these run at a time, or one and an ordinary pair.
     ("tests/lab/test_journey_drbd.py", "bookworm"),
     ("tests/lab/test_journey_san.py", "bookworm"),
+    ("tests/lab/test_kernels_one_link.py", "bookworm"),
     ("tests/lab/test_kernels_watchdog.py", "bookworm"),
     # Setup, upgrades and restores.
     ("tests/lab/test_update_release.py", "bookworm"),
