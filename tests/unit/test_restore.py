@@ -18,12 +18,13 @@ import pytest
 from mailha.common import errors
 from mailha.node import packages
 from mailha.node.machine import Machine
+from mailha.products import dumps
 from mailha.services import release
 from mailha.site.backup.layout import DIRECTORY
 from mailha.steps import runner
 from mailha.steps import sudo_rules
 from mailha.tasks import description
-from mailha.tasks.restore import counters, databases, extracted, places, queues
+from mailha.tasks.restore import counters, extracted, places, queues
 from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
 
@@ -252,8 +253,8 @@ def test_private_data_stay_private_when_they_are_set_aside(saved, tmp_path):
 def test_database_outside_the_restored_data_is_not_emptied(saved, tmp_path, monkeypatch):
     exchange = Exchange(saved, tmp_path / "disk")
     exchange.record.dumps = ["mariadb"]
-    kind = databases.kind_of("mariadb")._replace(script=f"[ $1 = locate ] && echo {tmp_path}")
-    monkeypatch.setattr(databases, "kind_of", lambda name: kind)
+    kind = dumps.kind_of("mariadb")._replace(script=f"[ $1 = locate ] && echo {tmp_path}")
+    monkeypatch.setattr(dumps, "kind_of", lambda name: kind)
     with pytest.raises(errors.Failed, match="has not come from the backup"):
         exchange.finishes()
 
@@ -263,7 +264,7 @@ def test_script_does_not_empty_a_database_for_the_dump_of_another(tmp_path, name
     files = {"PG_VERSION": "15", "ibdata1": "data"}
     fill(tmp_path, files)
     variables = {"PATH": os.defpath, "origin": f"{tmp_path}/other", "options": "", "instance": ""}
-    command = databases.kind_of(name).command("load", str(tmp_path))
+    command = dumps.kind_of(name).command("load", str(tmp_path))
     result = subprocess.run(command, cwd=tmp_path, env=variables, input=b"", capture_output=True)
     assert result.returncode == 1 and b"the dump is of the server in" in result.stderr
     assert tree(tmp_path) == files
@@ -358,10 +359,10 @@ def test_mail_does_not_stay_stopped_for_unchanged_folders(saved, tmp_path, monke
     deliver(exchange, "early", 5)
     shutil.rmtree(exchange.mail / "lost")
 
-    def stop(real=counters._read):
+    def stop(real=counters.read):
         deliver(exchange, "late", 8)
-        monkeypatch.setattr(counters, "_read", lambda *path: read.append(path[1]) or real(*path))
-        monkeypatch.delattr(counters, "_find")
+        monkeypatch.setattr(counters, "read", lambda *path: read.append(path[1]) or real(*path))
+        monkeypatch.delattr(counters.FolderTree, "find")
 
     assert exchange.finishes(stop) and read == ["/late"]
     assert next_uids(exchange) == {"same": 2, "early": 6, "late": 9, "lost": 10004}

@@ -31,6 +31,7 @@ cluster             simulate and apply a patch to the CIB
 transitions         wait until Pacemaker has acted on a change
 placement           move the mail services, and bring them back if they do not start
 switchover          that move, with config-sync before and after it
+counters            raise the UIDs of the folders; databases runs SQL in a server
 mail_flow           check that a task has not stopped the mail
 roles               take a node out of service, or put it back
 watch_timer         set up mailha-watch.timer, which checks mail flow

@@ -8,8 +8,8 @@ import os
 from mailha.common import errors
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed
-from mailha.products.dumps import kind_of, load_variables
 from mailha.site.places import is_within
+from mailha.steps import databases
 from mailha.tasks.restore.extracted import OF_DISK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore
 
@@ -34,17 +34,13 @@ def as_owner(restore: Restore, saved: ExtractedBackup, name: str, action: str) -
 
     Raises CommandFailed unless all files of the database have come from the backup.
     """
-    node, kind = restore.node, kind_of(name)
-    assert kind is not None
-    variables = load_variables(restore.machine, kind, name, saved.dump_file(name))
-    found = node.run(["env", *variables, *kind.command("locate")]).splitlines()
-    directories = list(dict.fromkeys(os.path.realpath(path) for path in found))
-    for directory in directories or ["its directory"]:
+
+    def require_restored(directory: str) -> None:
         if not any(_is_restored(place, directory) for place in restore.record.places):
             raise CommandFailed(f"because {directory} has not come from the backup")
-    owner = node.run(["stat", "-c", "%U", directories[0]])
-    command = ["runuser", "-u", owner, "--", "env", "-C", directories[0], *variables]
-    return [*command, *kind.command(action, *directories)]
+
+    dump = saved.dump_file(name)
+    return databases.as_owner(restore.machine, name, action, dump, require_restored)
 
 
 def _is_restored(place: DataPlace, directory: str) -> bool:

@@ -18,8 +18,8 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import local
-from mailha.products.counters import FolderCounters
 from mailha.steps import apt, progress
+from mailha.steps.counters import FoundFile
 from mailha.steps.step import Step
 from mailha.tasks.description import MAX_SIZE
 
@@ -50,21 +50,6 @@ class DataPlace:
     def inside(self) -> str:
         """Its path on the disk, with a leading slash; "" for the top of the disk."""
         return self.source.removeprefix(self.disk.rstrip("/"))
-
-
-@dataclass
-class RestoredFile:
-    """A file with counters, in the directory `folder` below its place.
-
-    saved, raised: its counters in the backup, and now.
-    compared: the state of the present file when that was read; None if it must be read.
-    """
-
-    folder: str
-    name: str
-    saved: FolderCounters
-    raised: FolderCounters
-    compared: tuple[int, ...] | None = None
 
 
 @dataclass
@@ -144,7 +129,7 @@ class Restore:
 
     def __init__(self, machine: Machine) -> None:
         self.machine, self.node = machine, local(machine)
-        self.counter_files: dict[str, list[RestoredFile]] = {}
+        self.counter_files: dict[str, list[FoundFile]] = {}
         """The files that this process has read, by the path of their place."""
 
     def save(self) -> None:
