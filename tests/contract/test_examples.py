@@ -21,8 +21,11 @@ import clusterplan
 from clusterplan import LIMIT
 from mailha.check.groups import colocation_command, order_commands
 from mailha.check.link_check import exposed_addresses
+from mailha.check.outages import TAKEOVER_HOLD
 from mailha.cluster.cib import NEW_NAMES, parse
 from mailha.cluster.disks import filesystems
+from mailha.site.backup.layout import restore_ban
+from mailha.tasks.takeover.hold import services_to_hold
 from twonode import image
 from twonode.sandbox import Sandbox
 
@@ -520,6 +523,25 @@ def test_drbd_is_not_promoted_where_the_guard_does_not_run(
     assert "drbd_mysql promote" in changed
     assert "drbd_kopano start" in changed
     assert "drbd_kopano promote" not in changed
+
+
+@pytest.mark.parametrize("example, server, disk", [
+    ("kopano-drbd", "kopano_services", "kopano_fs"),
+    ("replicated-cyrus", "cyrus_imapd", "cyrus_spool"),
+    ("replicated-bluemind", "bluemind_services", "bluemind_fs_postgresql")])
+def test_hold_of_a_takeover_lets_only_the_disks_and_the_database_start(
+        machine: Sandbox, loaded: Examples, example: str, server: str, disk: str) -> None:
+    before = running(machine, loaded[example])
+    held = services_to_hold(parse(before.encode()), ["mysql", "mail"])
+    hold = restore_ban(held, TAKEOVER_HOLD)
+    plan = clusterplan.plan(
+        machine, before.replace("</constraints>", f"{hold}</constraints>"), "--node-fail", "bob")
+    assert server in held and plan.placed("start", disk) == "alice"
+    assert not {f"{name} start" for name in (server, "postfix")} & plan.changed()
+    assert ("mysqld start" in plan.changed()) == (example == "kopano-drbd")
+    released = clusterplan.plan(machine, re.sub(
+        f'(?s)<rsc_location id="{TAKEOVER_HOLD}".*?</rsc_location>', "", plan.after))
+    assert released.placed("start", server) == "alice" and f"{disk} stop" not in released.changed()
 
 
 def test_outdated_drbd_copy_is_not_promoted(

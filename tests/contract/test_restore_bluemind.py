@@ -61,6 +61,17 @@ def test_files_of_a_stopped_database_get_a_gap_unless_cyrus_counts(bluemind, ver
     assert numbers(bluemind)[0] // MIN_UID_GAP == gaps
 
 
+def test_takeover_raises_the_counters_of_a_database_that_has_crashed(bluemind):
+    bluemind.sh("installed 5.1.0; sql 'UPDATE t_mailbox_replica SET last_uid = 500000'")
+    known = numbers(bluemind)
+    bluemind.sh("""data=/var/lib/postgresql/$version/own; cp -a $data/postmaster.pid /root
+        pg_ctlcluster --skip-systemctl-redirect $version own stop -m immediate
+        cp -a /root/postmaster.pid $data; mkdir /other""")
+    assert "is not on the mail disk" in bluemind.sh("! exchange-data takeover bluemind /other 2>&1")
+    assert bluemind.sh("exchange-data takeover bluemind /var/lib/postgresql; start") == ""
+    assert all(new > old + MIN_UID_GAP for old, new in zip(known, numbers(bluemind)))
+
+
 @pytest.mark.weekly
 def test_numbers_that_cannot_be_raised_are_reported(bluemind):
     bluemind.sh("installed 5.1.0; sql 'ALTER TABLE t_mailbox_replica ADD CHECK (last_uid < 9)'")

@@ -89,6 +89,18 @@ def test_fresh_machine_gives_out_no_number_of_a_saved_file(kopano, options, file
     kopano.sh("save")
 
 
+def test_takeover_raises_the_counters_in_the_running_database(kopano):
+    takeover = "exchange-data takeover 'mariadb kopano' /var/lib/mysql /var/lib/kopano"
+    kopano.sh("touch $files/7/0/3000007")  # the disk of the files may be the newer one
+    known = next_numbers(kopano)
+    assert kopano.sh(takeover) == ""
+    kopano.sh("stop; start")
+    *now, name = next_numbers(kopano)
+    assert all(new > old + MIN_UID_GAP for old, new in zip(known, now))
+    assert now[0] > 3000007 and name == known[-1] + 1
+    assert "cannot raise Kopano's counters" in kopano.sh(f"stop; ! {takeover} 2>&1")
+
+
 def test_disk_without_lost_and_found_can_be_backed_up_and_restored_again(kopano):
     kopano.sh("stop; sed -i /ignore/d /etc/mysql/conf.d/site.cnf; rmdir /var/lib/mysql/lost+found")
     kopano.sh("start; save")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""After a restore, a real Dovecot or Cyrus gives no new message a UID that a client has seen."""
+"""After a restore or a takeover, a real Dovecot or Cyrus uses no UID that a client has seen."""
 
 from __future__ import annotations
 
@@ -191,6 +191,34 @@ def test_new_message_gets_no_known_uid(store):
             assert now["uids"].pop(subject) > MIN_UID_GAP and now["uids"] == {"saved": 1}
         known = now
     assert store.sh("complaints; save") == ""
+
+
+def test_takeover_with_an_older_copy_uses_no_uid_again(store):
+    add(store, "mirrored")
+    store.sh("cp -a /mail /copy")  # the server is running, as it is when a node dies
+    known = add(store, "lost", "also-lost")
+    store.sh("stop; find /mail -mindepth 1 -delete; cp -a /copy/. /mail")
+    for subject in ("first", "second"):
+        assert store.sh("exchange-data takeover dovecot /mail; start") == ""
+        now = add(store, subject)
+        assert now["UIDVALIDITY"] == known["UIDVALIDITY"] and now["uidls"][0] == known["uidls"][0]
+        assert now["uids"][subject] > max(known["uids"].values()) and now["uids"]["mirrored"] == 1
+        assert now["uidls"][-1] not in known["uidls"]
+        assert now["HIGHESTMODSEQ"] > known["HIGHESTMODSEQ"]
+        assert store.sh("complaints; stop") == ""
+        known = now
+
+
+@pytest.mark.parametrize("store", ["maildir"], indirect=True)
+@pytest.mark.parametrize("ahead", ["dovecot-uidlist", "dovecot.index.log"])
+def test_interrupted_takeover_may_raise_one_file_of_a_folder_twice(store, ahead):
+    add(store, "mirrored")
+    store.sh(f"""stop; file=/mail/anna/mail/{ahead}; cp -a /mail /copy
+        exchange-data takeover dovecot /mail; cp -a $file /root/raised; cp -a /copy/. /mail
+        cp -a /root/raised $file; exchange-data takeover dovecot /mail; start""")
+    uids = add(store, "new")["uids"]
+    assert uids["mirrored"] == 1 and uids["new"] > MIN_UID_GAP
+    assert store.sh("complaints") == ""
 
 
 @pytest.mark.parametrize("store", ["maildir", "sdbox"], indirect=True)

@@ -21,6 +21,7 @@ from journeys import messages_to, reboot_active_node, repeat_until_success, succ
 from ledger import book
 from mailha.cluster.drbd_handler import POWERED_OFF
 from mailha.cluster.drbd_rules import FENCING_TIMEOUT
+from mailha.products.counters import MIN_UID_GAP
 from mirrored import (LONG_PAUSE, LONG_TIMEOUT, active, disable_throttling, other, replace, task,
                       wait_for_both_copies)
 from newer_packages import add_repository, boots, finish, packages, publish
@@ -193,6 +194,8 @@ def test_split_brain_after_a_power_cut_loses_no_message(lab, node, traffic):
     assert "--accept-data-loss" in task(lab, survivor, "takeover", "--yes").stderr
     succeed(lab, survivor, "takeover", "--yes", "--accept-data-loss", answer=f"{node}\n")
     traffic.flows("on the older copy")
+    last_uid = f"tail -n 1 {MAILDIR}/dovecot-uidlist | cut -d ' ' -f 1"
+    wait_for("a UID after the gap", lambda: int(sh(lab, survivor, last_uid)) > MIN_UID_GAP)
     power_returns(lab, node)
     shows(lab, survivor, "dmesg", "Split-Brain detected")
 

@@ -16,6 +16,7 @@ from bare_machines import (ADDRESS, install_again, let_in, machines, set_up_unat
 from failing_starts import advised, failing_start
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
+from mailha.products.counters import MIN_UID_GAP
 from mailserver.recipe import DOVECOT
 from mirrored import Traffic, active, other, replace, task
 from waiting import wait_for
@@ -24,6 +25,7 @@ from whole_sites import sh, succeeds, wait_for_pair, words
 pytestmark = pytest.mark.weekly
 
 USER = "anna@town.example"
+UIDLIST = "/var/vmail/town.example/anna/Maildir/dovecot-uidlist"
 
 
 @pytest.fixture(scope="module")
@@ -128,6 +130,49 @@ def test_node_that_boots_alone_fences_the_other_one_and_takes_over(lab, traffic)
     lab.poweron(dead)
     wait_for_pair(lab)
     assert active(lab) == node and 'admin_epoch="0"' not in sh(lab, dead, "cibadmin --query")
+
+
+HOLD_SERVICES = """
+from mailha.cluster import cib
+from mailha.node.machine import Machine
+from mailha.site import service
+from mailha.site.backup import layout
+from mailha.tasks.takeover import hold
+configuration = cib.read(Machine(), 30)
+resources = layout.resources(configuration, service.find(configuration).server)
+hold.place(Machine(), [*resources.services, *resources.jobs], None)
+"""
+"""Leaves what a takeover with DRBD leaves if it is killed while it fences the other node."""
+
+
+def last_uid(lab, node):
+    return int(sh(lab, node, f"tail -n 1 {UIDLIST}").split()[0])
+
+
+def test_unfinished_takeover_raises_the_uids_before_the_services_start(lab, traffic):
+    dead = active(lab)
+    node = other(lab, dead)
+    traffic.flows("before the fault")
+    lab.pull_plug(dead)
+    wait_for("the loss", lambda: succeeds(lab, node, "crm_mon -1 | grep -c UNCLEAN"))
+    sh(lab, node, f"PYTHONPATH=/usr/lib/ocf/lib python3 - <<'END'{HOLD_SERVICES}END")
+    result = task(lab, node, "takeover", "--yes", answer=f"{dead}\n")
+    assert result.returncode == 0 and "raise the message numbers" in result.stdout, words(result)
+    assert "warning: " not in result.stdout.partition("raise the message numbers")[2]
+    traffic.flows("after the takeover")
+    wait_for("a UID after the gap", lambda: last_uid(lab, node) > MIN_UID_GAP)
+    first = last_uid(lab, node)
+    wait_for_end_of_fencing(lab, dead)
+    lab.plug_in(dead)
+    lab.poweron(dead)
+    wait_for_pair(lab)
+
+    sh(lab, node, f"PYTHONPATH=/usr/lib/ocf/lib python3 - <<'END'{HOLD_SERVICES}END")
+    wait_for("the finding", lambda: "until a takeover" in words(task(lab, node, "status")))
+    result = task(lab, node, "takeover", "--yes")
+    assert result.returncode == 0, words(result)
+    traffic.flows("after the second takeover")
+    wait_for("a UID after the gap", lambda: last_uid(lab, node) > first + MIN_UID_GAP)
 
 
 def test_new_machine_is_not_reset_and_stays_out_until_replace_has_finished(lab):

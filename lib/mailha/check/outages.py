@@ -14,7 +14,7 @@ import time
 from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
 from mailha.cluster import constraints, mirrors, update_labels, witness
-from mailha.cluster.cib import Resource, all_resources
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.devices import has_watchdog
 from mailha.cluster.disks import FILESYSTEM
 from mailha.cluster.pacemaker import DEGRADED, HARD_EXIT_CODES, Failure, Status
@@ -28,6 +28,9 @@ FATAL_EXIT_CODE = "6"
 """The exit code after which Pacemaker no longer starts a resource on any node."""
 
 RESUME_COMMAND = "crm_attribute --name stop-all-resources --delete"
+
+TAKEOVER_HOLD = "mailha-takeover"
+"""The constraint that keeps the services stopped until a takeover has raised their counters."""
 
 
 def explain(situation: Situation, resource: Resource) -> Finding:
@@ -48,6 +51,10 @@ def explain(situation: Situation, resource: Resource) -> Finding:
                        f"'{name}' is stopped for a restore", "Users get no mail.",
                        "on the node with the mail disk, 'mailha restore' continues it, and "
                        "'mailha restore --undo' brings the previous data back")
+    if name in held_for_takeover(situation.cib) and _has_disks(situation, needed):
+        return Finding(catalog.NOT_RUNNING, CRITICAL,
+                       f"'{name}' is stopped until a takeover has raised the message numbers",
+                       "Users get no mail.", "on the node with the mail disk: mailha takeover")
     disabled = [candidate for candidate in needed if candidate.is_stopped]
     # If the mail server is disabled, the outage is intended.
     server = next((candidate
@@ -62,6 +69,12 @@ def explain(situation: Situation, resource: Resource) -> Finding:
     return Finding(catalog.NOT_RUNNING, CRITICAL,
                    f"'{name}' is not running on any node{reason and f': {reason}'}",
                    "Users get no mail.", remedy)
+
+
+def held_for_takeover(cib: Cib) -> set[str]:
+    """Return the resources that an unfinished takeover keeps stopped."""
+    services = cib.by_id(f"{TAKEOVER_HOLD}-services")
+    return set() if services is None else {reference.get("id", "") for reference in services}
 
 
 def _has_disks(situation: Situation, needed: list[Resource]) -> bool:

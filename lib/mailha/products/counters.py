@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The counters of a mail store, which a restore must not turn back.
+"""The counters of a mail store, which a restore or a takeover must not turn back.
 
 A client remembers the UIDs that it has seen. If a new message gets one of them, a POP3 client never
 fetches it, and an IMAP client shows the old message from its cache. The protocols allow gaps, so
@@ -78,6 +78,8 @@ class DatabaseCounters(abc.ABC):
     """The name of a row of mailha.products.dumps."""
     database: str = ""
     """The database to connect to, if the statements cannot select it."""
+    own_server: str = ""
+    """The service of the database server, if the mail server's agent starts that."""
     missing_text: str
     """A part of the error of a server that does not have this database."""
     has_folder_files: bool

@@ -32,6 +32,7 @@ class BluemindCounters(counters.DatabaseCounters):
     product = "BlueMind"
     kind = "postgresql"
     database = "bj-data"
+    own_server = "bm-postgresql"
     missing_text = "does not exist"
     has_folder_files = True
     step = "bluemind"

@@ -4,17 +4,22 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 
+from mailha.check.outages import held_for_takeover
 from mailha.cluster import drbd_consent
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import local
 from mailha.products import counters
 from mailha.status.gather import View
 from mailha.steps import runner
+from mailha.steps.counters import warning
 from mailha.tasks import arguments, roles, task, unit
-from mailha.tasks.takeover import copies, plan
+from mailha.tasks.takeover import copies, hold, plan
 from mailha.tasks.takeover.copies import Risk
 from mailha.tasks.takeover.steps import FencePeer
 
@@ -23,8 +28,8 @@ Start the mail services on this node when the other node has died together with 
 boot. The other node is fenced if possible. Otherwise you must check that it is off, and type its
 name; --yes does not skip that. The command refuses if the other node responds in any way.
 With DRBD, the other node may have accepted mail alone. So the standby shows when the contact was
-lost, and asks; --yes does not answer that. On the active node, the command ends DRBD's wait for a
-dead standby."""
+lost, and asks; --yes does not answer that. It then raises the message numbers before the mail
+starts. On the active node, the command ends DRBD's wait for a dead standby."""
 
 CONSENT_PROMPT = "use this copy, and accept that mail may be missing"
 
@@ -45,17 +50,52 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         return
     plan.wait_for_boot(machine, terminal.say)
     view = roles.read_view(machine)
-    here = view.situation.here
-    other = roles.other_node(view, here)
     if options.in_unit:
         with drbd_consent.Consent(machine, drbd_consent.UNIT) as unit_consent:
             unit_consent.give()
             unit.run_steps(machine, lambda: plan.steps(machine, view), terminal.line)
         return
+    if hold.is_last_obstacle(view):
+        introduction = "An earlier takeover keeps the mail stopped. These steps finish it."
+        if task.confirm_plan(terminal, options, introduction, plan.steps(machine, view)):
+            task.launch(machine, terminal, ["takeover"], lambda: _require_last_obstacle(machine))
+        return
+    _take_over(machine, terminal, options, view)
+
+
+def _require_last_obstacle(machine: Machine) -> None:
+    if not hold.is_last_obstacle(roles.read_view(machine)):
+        task.require_shown([], ["the cluster has changed"])
+
+
+def _take_over(
+    machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
+) -> None:
+    """Check, ask, fence the other node, and start the unit."""
+    other = roles.other_node(view, view.situation.here)
     doubts = plan.require_alone(machine, view, other)
     risk = _check(machine, options, view, other)
-    steps = plan.steps(machine, view)
+    steps = plan.steps(machine, view, risk)
+    to_hold = plan.services_to_hold(view, risk)
     consent = drbd_consent.Consent(machine, drbd_consent.COMMAND)
+    is_own_hold = False
+
+    def allow_promotion() -> None:
+        """Pacemaker promotes this node, and starts the mail, as soon as the other one is fenced."""
+        nonlocal is_own_hold
+        if risk and to_hold:
+            cib = Cluster(local(machine)).configuration()
+            is_own_hold = is_own_hold or not held_for_takeover(cib)
+            hold.place(machine, to_hold, risk.lost_at)
+        consent.give()
+
+    def forbid_promotion() -> None:
+        """Undo allow_promotion(). The hold stays if Pacemaker may have used the consent."""
+        nonlocal is_own_hold
+        consent.withdraw()
+        if is_own_hold and not fencing.done():
+            hold.release(machine)
+            is_own_hold = False
 
     def check_again() -> None:
         current = roles.read_view(machine)
@@ -63,11 +103,13 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         new_risk = _check(machine, options, current, other)
         if new_risk and not risk:
             task.require_shown([], [new_risk.reason])
-        task.require_shown(task.outline(steps), task.outline(plan.steps(machine, current)))
+        new_steps = plan.steps(machine, current, new_risk)
+        task.require_shown(task.outline(steps), task.outline(new_steps))
+        to_hold[:] = plan.services_to_hold(current, new_risk)
 
     def confirm() -> None:
         """Have the administrator confirm that the other node is off, because no device did."""
-        consent.withdraw()  # a prompt may wait for hours
+        forbid_promotion()  # a prompt may wait for hours
         _explain_manual_fencing(terminal, other)
         shown = list(doubts)
         for doubt in shown:
@@ -77,19 +119,23 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             raise errors.Failed(f"that is not '{other}', so nothing was started")
         check_again()
         task.require_shown([], [doubt for doubt in doubts if doubt not in shown])
-        consent.give()
+        allow_promotion()
 
     def prepare() -> None:
         if not options.yes:
             check_again()
-        # Pacemaker promotes this node as soon as the other one is fenced.
-        consent.give()
-        runner.run([fencing], terminal.line)
+        try:
+            allow_promotion()
+            runner.run([fencing], terminal.line)
+        except (errors.MailhaError, KeyboardInterrupt):
+            with contextlib.suppress(errors.Failed):  # `mailha status` reports a hold that stays
+                forbid_promotion()
+            raise
 
     fencing = FencePeer(machine, other, confirm, lambda: plan.are_writes_suspended(machine, view))
-    terminal.say(f"{here} will run the mail service without {other}.")
+    terminal.say(f"{view.situation.here} will run the mail service without {other}.")
     if risk:
-        _explain_risk(machine, terminal, risk, other)
+        _explain_risk(machine, terminal, risk, other, can_raise=bool(to_hold))
     runner.show([fencing, *steps], terminal.line)
     needs_answer = risk is not None and not options.accept_data_loss
     if task.confirm(terminal, options, CONSENT_PROMPT if needs_answer else task.PROMPT):
@@ -115,15 +161,19 @@ def _check(machine: Machine, options: argparse.Namespace, view: View, other: str
     return risk
 
 
-def _explain_risk(machine: Machine, terminal: Terminal, risk: Risk, other: str) -> None:
+def _explain_risk(
+    machine: Machine, terminal: Terminal, risk: Risk, other: str, *, can_raise: bool
+) -> None:
     terminal.say()
     terminal.say(f"Caution: {risk.reason}. {copies.describe_contact(machine, risk, other)}")
     terminal.say(
         f"Mail that only {other} has will be missing. If there is any, DRBD keeps the two copies "
-        f"separate when {other} returns: see 'man mailha-drbd', Split brain. New messages may get "
-        "numbers that the mail programs already know, so raise the numbers at once. "
+        f"separate when {other} returns: see 'man mailha-drbd', Split brain. "
         f"{counters.CLIENTS_NOTE}"
     )
+    if not can_raise:
+        problem = "the cluster does not mount the disks before it starts the mail server"
+        terminal.say(warning(f"{problem}, so you must raise the message numbers yourself"))
     terminal.say()
 
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import time
-from typing import NamedTuple
+from typing import NamedTuple, Sequence
 
 from mailha.cluster import drbd_rules, mirrors
 from mailha.cluster.drbd_rules import Newest
@@ -22,11 +22,13 @@ class Risk(NamedTuple):
 
     is_certain: True if the other node is known to have gone on without this copy.
     lost_at: when a copy that had all mail has lost the contact, by the wall clock; None if unknown.
+    resources: all DRBD resources that have a risk.
     """
 
     reason: str
     is_certain: bool
     lost_at: float | None
+    resources: Sequence[str] = ()
 
 
 def running(machine: Machine, view: View) -> dict[str, drbd.Mirror]:
@@ -40,14 +42,16 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> Risk | None:
     Raises errors.Failed for a copy that cannot be used at all.
     """
     running_mirrors = running(machine, view)
-    risks: list[Risk] = []
+    risks: dict[str, Risk] = {}
     for name in mirrors.resources(view.situation.cib):
         risk = _risk_of(machine, view, other, name, running_mirrors.get(name))
         if risk:
-            risks.append(risk)
+            risks[name] = risk
+    if not risks:
+        return None
     # A certain loss comes first, then an unknown time, and then the earliest one.
-    risks.sort(key=lambda risk: (not risk.is_certain, risk.lost_at or 0))
-    return risks[0] if risks else None
+    greatest = min(risks.values(), key=lambda risk: (not risk.is_certain, risk.lost_at or 0))
+    return greatest._replace(resources=list(risks))
 
 
 def describe_contact(machine: Machine, risk: Risk, other: str) -> str:

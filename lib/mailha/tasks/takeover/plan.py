@@ -6,6 +6,7 @@ from __future__ import annotations
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
+from mailha.check.outages import held_for_takeover
 from mailha.cluster import mirrors, pacemaker, quorum, witness
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -16,7 +17,9 @@ from mailha.status.gather import View
 from mailha.steps.roles import QUERY_TIMEOUT, SetService
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
-from mailha.tasks.takeover import copies
+from mailha.tasks.takeover import copies, hold
+from mailha.tasks.takeover.copies import Risk
+from mailha.tasks.takeover.counters import RaiseCounters
 from mailha.tasks.takeover.steps import ContinueAlone, RaiseEpoch, UseLocalCopy, WaitForMail
 
 ACCEPT_DATA_LOSS_OPTION = "--accept-data-loss"
@@ -133,14 +136,27 @@ def are_writes_suspended(machine: Machine, view: View) -> bool:
     return any(mirror.waits_for_fencing for mirror in copies.running(machine, view).values())
 
 
-def steps(machine: Machine, view: View) -> list[Step]:
-    """Return the steps that start the mail service once the other node is off."""
+def services_to_hold(view: View, risk: Risk | None) -> list[str]:
+    """Return the resources that must not start before their counters are raised."""
+    return hold.services_to_hold(view.situation.cib, risk.resources) if risk else []
+
+
+def steps(machine: Machine, view: View, risk: Risk | None = None) -> list[Step]:
+    """Return the steps that start the mail service once the other node is off.
+
+    risk: the risk of missing mail, as long as the hold for it is not in place.
+    """
     here = view.situation.here
     planned: list[Step] = [RaiseEpoch(machine)]
+    is_held = bool(held_for_takeover(view.situation.cib))
+    if is_held and len(view.situation.status.online) > 1:  # DRBD has compared the copies itself
+        return [*planned, RaiseCounters(machine, here), WaitForMail(machine, view.service)]
     for name in mirrors.resources(view.situation.cib):
         planned.append(UseLocalCopy(machine, name, here))
     planned.append(ContinueAlone(machine))
     if here in view.situation.status.standby:
         planned.append(SetService(machine, here, in_service=True))
+    if is_held or services_to_hold(view, risk):
+        planned.append(RaiseCounters(machine, here))
     planned.append(WaitForMail(machine, view.service))
     return planned
