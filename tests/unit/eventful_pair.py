@@ -33,7 +33,7 @@ TASKS = {
     "restore --undo": ("restore --undo --yes", 26),
     "update": ("update --yes", 249),
     "grow": ("grow --yes {place}", 27),
-    "takeover": ("takeover --yes", 22),
+    "takeover": (f"takeover --yes {ACCEPT_DATA_LOSS_OPTION}", 22),
     "replace": ("replace {other} --yes", 250),
 }
 """The command line of each task, and about how many moments it has for an interruption."""
@@ -230,9 +230,9 @@ class EventfulPair:
         else:
             if line.startswith("replace"):
                 self._install_peer(machine)
-            # The only current copy of DRBD may have died while this node was out of service.
+            # With DRBD, the dead node may have accepted mail alone.
             if ACCEPT_DATA_LOSS_OPTION in self._run(machine, f"{line} --yes").err:
-                assert machine.name in self._cluster.standby
+                assert self.pair.site.mirror and not self.serving
                 self._run(machine, f"{line} --yes {ACCEPT_DATA_LOSS_OPTION}")
 
     def require_recovery(self):
