@@ -151,7 +151,7 @@ def load_variables(machine: Machine, kind: Dump, name: str, file: str) -> list[s
     $default is the directory that MariaDB uses if no file names one, or "" if that is unknown.
     """
     command = database_servers.configured_command(machine, f"{name}.service")
-    origin = Machine().files.text(origin_file(file)).rstrip("\n")
+    origin = Machine().files.text(origin_file(file)).rstrip("\n") if file else ""
     default = ""
     if kind.name == "mariadb":
         with contextlib.suppress(NoDefault):
