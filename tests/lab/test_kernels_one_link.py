@@ -19,6 +19,7 @@ from waiting import wait_for
 from whole_sites import check, sh, words
 
 from mailha.cluster import drbd_rules
+from mailha.products.counters import MIN_UID_GAP
 
 pytestmark = pytest.mark.timeout(3600)
 
@@ -98,6 +99,11 @@ def confirm_late(lab, node, standby):
     shows(lab, standby, f"crmadmin --status {standby} 2>&1", "S_IDLE")
 
 
+def next_uid(lab, node):
+    status = sh(lab, node, f"doveadm mailbox status -u {USER} uidnext INBOX")
+    return int(status.rpartition("=")[2])
+
+
 def power_returns(lab, node):
     wait_for_end_of_fencing(lab, node)
     lab.plug_in(node)
@@ -116,11 +122,13 @@ def test_old_copy_does_not_take_over_when_the_active_node_dies(lab, traffic, nod
 
 @pytest.mark.release
 def test_takeover_after_a_dead_power_supply_needs_consent(lab, traffic, node, standby):
+    before = next_uid(lab, node)
     pull_plug_for_long(lab, node, standby)
     refused = task(lab, standby, "takeover", "--yes", answer=f"{node}\n")
     assert refused.returncode == 1 and f"If {node} died then, nothing is lost" in words(refused)
     succeed(lab, standby, "takeover", "--yes", "--accept-data-loss", answer=f"{node}\n")
     traffic.flows("after the takeover")
+    assert next_uid(lab, standby) > before + MIN_UID_GAP
     power_returns(lab, node)
     assert wait_for_both_copies(lab) == standby
 
