@@ -165,7 +165,7 @@ def test_plug_argument_is_accepted_with_port_as_ip() -> None:
 def test_plug_is_the_address_with_port_as_ip_on_stdin_too() -> None:
     node = Node()
     result = call(node, {**GOOD, "action": "status", "plug": "192.0.2.9", "port_as_ip": "1",
-                         "nodename": "bob"})
+                         "nodename": "bob", "node": "bob"})
     assert result.code == 0 and "ip=192.0.2.9" in result.logged
     result = call(node, {**GOOD, "action": "status", "plug": "192.0.2.9", "port_as_ip": "0"})
     assert result.code == 0 and "ip=192.0.2.7" in result.logged

@@ -156,13 +156,6 @@ def test_misnamed_user_option_is_reported() -> None:
     assert "username is not set; unknown and ignored: user" in result.stderr
 
 
-def test_device_without_node_is_logged_for_the_fencer() -> None:
-    options = {**GOOD, "action": "status", "nodename": "bob"}
-    assert "every node" in call(Node(), options).logged
-    assert "every node" not in call(Node(), {**options, "node": "bob"}).logged
-    assert "every node" not in call(Node(), options, environment={}).logged
-
-
 def test_hiding_a_short_secret_does_not_reveal_it() -> None:
     node = Node()
     node.login_failures = [failures.LoginRefused("the administrator said admin, not adm")]

@@ -67,6 +67,11 @@ class Device(NamedTuple):
         """Why success of this device does not prove that the node is off; "" if it does."""
         return self.method.unproven
 
+    @property
+    def names_no_node(self) -> bool:
+        """True if the configuration does not say which node the device is for."""
+        return self.nodes is None and not self.node
+
     def may_fence(self, node: str) -> bool:
         """Return True unless the configuration excludes the node from this device."""
         return self.nodes is None or node.lower() in self.nodes
@@ -250,6 +255,8 @@ def why_not_fenced(cib: Cib, node: CibNode, usable: Collection[str], failed: Map
             return f"its device '{name}' ({device.agent}) is stopped (target-role)"
         if device.why_unproven:
             return f"its device '{name}' ({device.agent}) {device.why_unproven}"
+        if name not in usable and device.method.one_node and device.names_no_node:
+            return f"device '{name}' names no node (set node and pcmk_host_list)"
         if name not in usable:
             return f"no other node may use its device '{name}' (location constraints)"
     if [watchdog.LEVEL] in levels(cib, node):

@@ -5,7 +5,7 @@ Without pcmk_host_list and pcmk_host_map, Pacemaker calls the status action with
 out whether a device can fence that node. An agent that does not know which node its BMC belongs to
 would accept every node, and the wrong node would be powered off. So the 'node' option names the
 node that the BMC belongs to. If it is set, status and all power actions fail for any other node
-name.
+name. If it is not set, Pacemaker's question fails for every node.
 
 validate-all uses the network only to resolve a name. It reports an error for a problem that makes
 every action fail, such as an invalid value or a missing file or library. It reports a warning for a
@@ -53,6 +53,22 @@ def require_right_node(settings: FenceSettings, action: str, *, by_fencer: bool,
             if name and _is_same_machine(name.lower(), local_name.lower()):
                 raise FencingFailed(f"{action} was called by hand on node {name} itself: nothing "
                                     "was done", remedy="run it on another node, or use systemctl")
+
+
+def require_known_node(agent: FenceAgent, settings: FenceSettings) -> None:
+    """Raise FencingFailed if the fencer's status action would claim a node without evidence.
+
+    A status without a node name is a monitor (pcmk_monitor_action), and claims nothing.
+    """
+    target = settings.nodename
+    if settings["node"] or not target:
+        return
+    # Unless the plug is configured, Pacemaker passes the node's name in it.
+    selects_by_plug = agent.selects_by_plug or settings["port_as_ip"]
+    if selects_by_plug and (settings["plug"] or target).lower() == target.lower():
+        return
+    raise FencingFailed(f"the device at {settings.address()} cannot tell whether it fences node "
+                        f"{target}", remedy="set node and pcmk_host_list")
 
 
 def _is_same_machine(first: str, second: str) -> bool:

@@ -119,6 +119,7 @@ class FenceAgent:
     check: receives valid settings and yields the conflicts between them: a string for a warning, or
         a FencingFailed if every action would fail. It must not use the network.
     missing: the error to report if a library that connect needs is not installed.
+    selects_by_plug: True if the option plug always names the machine.
     """
 
     name: str
@@ -129,6 +130,7 @@ class FenceAgent:
     connect: Callable[[FenceSettings], PowerSession]
     check: Callable[[FenceSettings], Iterable[Union[str, FencingFailed]]] = lambda settings: ()
     missing: FencingFailed | None = None
+    selects_by_plug: bool = False
 
     def __post_init__(self) -> None:
         specific = {option.name: option for option in self.options}

@@ -203,4 +203,4 @@ power-off. Set node to the name of the cluster node that runs in this virtual ma
 then refuses to act on any other node.
 """,
     vendor_url="https://libvirt.org/",
-    options=OPTIONS, connect=Libvirt, check=check)
+    options=OPTIONS, connect=Libvirt, check=check, selects_by_plug=True)

@@ -188,13 +188,8 @@ class FenceCall:
     def _check_settings(self, settings: FenceSettings) -> None:
         """Raise an error if the settings conflict or the action targets the wrong node."""
         checks.require_right_node(settings, self._action, by_fencer=self._by_fencer)
-        if self._by_fencer and self._action == "status" \
-                and not (settings["node"] or settings["port_as_ip"]):
-            # The fencer calls status only if it does not know which node the device is for. Without
-            # the node option, the agent cannot tell it either.
-            self._log.warning(f"the device at {settings.address()} claims that it can fence every "
-                              f"node, this time {settings.nodename or 'an unnamed node'}: set "
-                              "pcmk_host_list and node")
+        if self._by_fencer and self._action == "status":
+            checks.require_known_node(self._agent, settings)
         for finding in checks.findings(self._agent, settings):
             if isinstance(finding, BaseException):
                 raise finding
