@@ -21,13 +21,13 @@ cluster() { pcs -f "$file" "$@"; }
 # One device after the other, because pcs refuses to delete the last one.
 cluster stonith delete fence_bob
 cluster stonith create fence_bob fence_pve \
-    ip=203.0.113.11 username=fencing@pve password_script=/etc/mailha/pve-password \
+    ip=203.0.113.11 username=fencing@pve password_script=/etc/mailha/pve-password pcmk_reboot_action=off \
     vmtype=qemu pve_node_auto=1 ssl_secure=1 "pcmk_host_map=bob:101" \
     op start interval=0s timeout=60s monitor interval=120s timeout=60s \
     meta migration-threshold=INFINITY failure-timeout=2min
 cluster stonith delete fence_alice
 cluster stonith create fence_alice fence_pve \
-    ip=203.0.113.11 username=fencing@pve password_script=/etc/mailha/pve-password \
+    ip=203.0.113.11 username=fencing@pve password_script=/etc/mailha/pve-password pcmk_reboot_action=off \
     vmtype=qemu pve_node_auto=1 ssl_secure=1 "pcmk_host_map=alice:102" pcmk_delay_base=3s \
     op start interval=0s timeout=60s monitor interval=120s timeout=60s \
     meta migration-threshold=INFINITY failure-timeout=2min

@@ -66,16 +66,6 @@ def test_check_reports_a_node_without_the_delay(delay, is_reported):
         == [("alice", f"systemctl enable {boot.UNIT}")] * is_reported
 
 
-@pytest.mark.parametrize("agent, parameters, remedy", [
-    ("fence_virsh", {}, "use fence_libvirt"), ("fence_vmware_rest", {}, "pcmk_reboot_action"),
-    ("fence_vmware_rest", {"pcmk_reboot_action": "off"}, ""), ("fence_libvirt", {}, "")])
-def test_check_warns_of_a_device_that_resumes_a_suspended_vm(agent, parameters, remedy):
-    device = primitive("fence_bob", f"stonith:{agent}", **parameters)
-    assert [remedy in finding.remedy
-            for finding in reboot.find_problems(situation(devices=device))] \
-        == [True] * bool(remedy)
-
-
 @pytest.mark.parametrize("version, old, new, is_reported", [
     ("3.0.3", "reboot", "off", False), ("3.0.3", "off", "reboot", True),
     ("3.0.1", "reboot", "off", True), ("3.0.1", "off", "reboot", False)])

@@ -180,14 +180,35 @@ def test_virtual_machines_are_fenced_by_their_hypervisor(site):
     chosen = site.set_up(PROXMOX)
     assert "192.0.2.9 102 is the right device for bob" in site.output
     assert [(request["action"], request["plug"]) for request in site.requests] == [
-        ("status", "101"), ("status", "102"), ("off", "102"), ("on", "102"),
-        ("off", "101"), ("on", "101")]
+        ("status", "101"), ("status", "102"), ("status", "102"), ("off", "102"), ("on", "102"),
+        ("status", "101"), ("off", "101"), ("on", "101")]
+    assert "the fenced machine stays off until you power it on" in site.output
     written = configured(chosen)[1]
     assert list(written) == ["fence_alice", "fence_bob"]
     assert written["fence_bob"] == ("fence_pve", {
         "ip": "192.0.2.9", "username": "fencing@pve", "ssl_secure": "1", "pve_node_auto": "1",
         "vmtype": "qemu", "password_script": devices.PASSWORD, "pcmk_host_map": "bob:102",
-        "pcmk_delay_base": "3s"})
+        "pcmk_delay_base": "3s", "pcmk_reboot_action": "off"})
+
+
+@pytest.mark.parametrize("answer, agent, action", [
+    ("vmware", "fence_vmware_rest", "off"), ("fence_vbox", "fence_vbox", "off"),
+    ("fence_of_tomorrow", "fence_of_tomorrow", "off"), ("fence_xenapi", "fence_xenapi", None)])
+def test_device_that_could_resume_a_machine_leaves_it_off(site, answer, agent, action):
+    site.install(agent)
+    written = configured(site.questions(PROXMOX.replace("proxmox", answer)).choose())[1]
+    assert [values.get("pcmk_reboot_action") for _, values in written.values()] == [action] * 2
+
+
+def test_machine_that_was_suspended_after_the_questions_is_not_resumed(site):
+    site.install("fence_pve")
+    chosen = site.questions(PROXMOX).choose()
+    (site.root / "power-192.0.2.9-102").write_text("off")
+    step = fencing_steps(site.machine, sample_sites.site(fencing=chosen), site.hosts)[0]
+    with pytest.raises(errors.Failed, match="102 is off or suspended"):
+        step.apply()
+    assert {request["action"] for request in site.requests} == {"status"}
+    assert not list(site.root.glob(f"run/{fencing.POWER_ON}*"))
 
 
 def test_password_is_not_in_requests_and_only_root_can_read_it(site):

@@ -7,10 +7,12 @@ import shlex
 from typing import Iterator
 
 from mailha.check.cluster import Situation
+from mailha.cluster import resuming
 from mailha.cluster.cib import all_resources, is_zero, property_values
-from mailha.cluster.device_parameters import fence_resources, unknown_error, unknown_names
+from mailha.cluster.device_parameters import TARGETS, fence_resources, unknown_error, unknown_names
 from mailha.cluster.devices import (devices, hosts_of_map, shared_addresses, unknown_node_warnings,
                                     unknown_target_warnings)
+from mailha.cluster.fence_agents import BMC_DEVICE
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 
@@ -23,6 +25,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from _failed_devices(situation)
     yield from _unknown_values(situation)
     yield from _wrong_node_names(situation)
+    yield from _bmcs_for_any_node(situation)
     yield from _shared_address(situation)
     yield from _fence_race(situation)
     yield from _without_fencing(situation)
@@ -116,6 +119,27 @@ def _wrong_node_names(situation: Situation) -> Iterator[Finding]:
                 "It refuses to power off either node.", "set both parameters to the same node")
 
 
+def _bmcs_for_any_node(situation: Situation) -> Iterator[Finding]:
+    """Yield the BMCs that no setting ties to a node. The agents of cluster-glue name their node."""
+    configured = devices(situation.cib)
+    for resource in fence_resources(situation.cib):
+        device = configured.get(resource.identifier)
+        if device is None or device.method.kind != BMC_DEVICE or not device.names_no_node:
+            continue
+        is_unknown = any(map(resource.is_uncertain, TARGETS))
+        if is_unknown or resource.value("port_as_ip") or not device.agent.startswith("fence_"):
+            continue
+        remedy = (f"crm_resource -r {shlex.quote(device.name)} --set-parameter pcmk_host_list "
+                  "--parameter-value NODE")
+        if resource.value("pcmk_host_check"):
+            remedy += "; and delete its parameter pcmk_host_check"
+        yield Finding(
+            catalog.FENCING_UNRELIABLE, WARNING,
+            f"the fencing device '{device.name}' does not say which node its BMC belongs to",
+            "Pacemaker may power off that node in place of another, which then counts as fenced.",
+            remedy)
+
+
 def _shared_address(situation: Situation) -> Iterator[Finding]:
     """Yield each pair of devices that use the same BMC to fence different nodes."""
     shared: set[tuple[str, str, str]] = set()
@@ -192,10 +216,11 @@ def _never_fenced(situation: Situation) -> Iterator[Finding]:
     fenced = {node.lower() for node in situation.status.fenced} | _tested_nodes(situation)
     names = [node.name for node in situation.cib.members() if node.name.lower() not in fenced]
     if names:
+        afterwards = "; then power it on" if resuming.stays_off(situation.cib, names[0]) else ""
         yield Finding(
             catalog.NEVER_FIRED, NOTE,
             f"{' and '.join(names)} {'has' if len(names) == 1 else 'have'} not been fenced since "
             "this cluster was started",
             "Only a test reveals that a device uses the address or password of the wrong BMC.",
             "at a quiet time, while the mail service is running on another node: "
-            f"stonith_admin --reboot {shlex.quote(names[0])}")
+            f"stonith_admin --reboot {shlex.quote(names[0])}{afterwards}")

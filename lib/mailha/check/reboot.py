@@ -8,8 +8,7 @@ from typing import Iterator
 
 from mailha.check import system, watchdog
 from mailha.check.cluster import Situation
-from mailha.cluster import boot
-from mailha.cluster.cib import all_resources, property_values
+from mailha.cluster import boot, resuming
 from mailha.cluster.devices import devices
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
@@ -55,19 +54,13 @@ def _missing_boot_delay(situation: Situation) -> Iterator[Finding]:
 
 
 def _resuming_devices(situation: Situation) -> Iterator[Finding]:
-    """Yield the devices whose reboot resumes a suspended VM, unless fenced nodes are left off."""
+    """Yield the devices with which Pacemaker would resume a suspended virtual machine."""
     configured = devices(situation.cib)
-    is_left_off = property_values(situation.cib, "stonith-action") <= {"off", "poweroff"}
-    for resource in all_resources(situation.cib):
-        device = configured.get(resource.identifier)
-        if device is None or not device.method.resumes or device.is_stopped or is_left_off \
-                or resource.value("pcmk_reboot_action") == "off":
-            continue
-        remedy = f"crm_resource -r {shlex.quote(device.name)} --set-parameter pcmk_reboot_action " \
-            "--parameter-value off; then start a fenced machine by hand, and never resume it"
+    for device, parameters in resuming.missing_parameters(situation.cib).items():
+        commands = [f"crm_resource --resource {shlex.quote(device)} --set-parameter {name} "
+                    f"--parameter-value {value}" for name, value in parameters.items()]
         yield Finding(
             catalog.FENCE_RESUMES, WARNING,
-            f"the fencing device '{device.name}' ({device.agent}) treats "
-            "a suspended virtual machine as off, and its reboot action resumes the machine",
-            "That node still has the disk mounted, so two nodes write to it.",
-            "use fence_libvirt: man fence_libvirt" if device.agent == "fence_virsh" else remedy)
+            f"the fencing device '{device}' ({configured[device].agent}) can resume a suspended "
+            "virtual machine, because it does not leave a fenced machine off",
+            "That node still has the disk mounted, so two nodes write to it.", "; ".join(commands))

@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element
 from mailha.agent import next_start
 from mailha.check import maintenance, outages, parameters, releases, timeouts, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
-from mailha.cluster import update_labels
+from mailha.cluster import resuming, update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
 from mailha.cluster.pacemaker import DEGRADED, HARD_EXIT_CODES, Failure
 from mailha.common.errors import one_line
@@ -63,7 +63,7 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
         yield Finding(catalog.QUORUM, CRITICAL,
                       f"{situation.here} started alone and is waiting for "
                       f"{offline[0]}", "It starts no resources until it has seen the other node.",
-                      f"power on {offline[0]}; if it is dead: "
+                      f"{resuming.how_to_power_on(situation.cib, offline[0])}; if it is dead: "
                       + outages.remedy_for_dead_node(situation, offline[0]), situation.here)
     elif not situation.status.quorate and situation.votes.device_votes and situation.is_pair \
             and offline:
@@ -106,7 +106,10 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
 
 def _bring_back(situation: Situation, node: str) -> str:
     """Return what to do on a node that is not online."""
-    remedy = "power it on; if it is on: systemctl start corosync pacemaker"
+    remedy = resuming.how_to_power_on(situation.cib, node, "it")
+    if resuming.stays_off(situation.cib, node):
+        remedy = f"a fenced node stays off: {remedy}"
+    remedy += "; if it is on: systemctl start corosync pacemaker"
     if update_labels.pinned_node(situation.cib):
         return f"{remedy}; an older Pacemaker cannot join: {update_labels.REJOIN_REMEDY}"
     if not (situation.is_pair and situation.service and situation.service.node(situation.status)):

@@ -18,7 +18,8 @@ update_labels how `mailha update` labels its temporary changes
 fence_agents  each fence agent's method, and whether its success proves that the node is off
 devices       which fencing device fences which node
 device_parameters  the values that Pacemaker passes to a fence agent
-power         calls a fence agent to read the power state or to power off
+power         calls a fence agent to read or to switch the power
+resuming      keeps fencing from resuming a suspended virtual machine
 watchdog      the settings of sbd and of the witness, and the rules for them
 absence       verifies that a node is off after fencing by its watchdog
 boot          the delay before a rebooted node rejoins the cluster

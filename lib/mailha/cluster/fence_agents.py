@@ -2,7 +2,7 @@
 """The table of fence agents: how each one fences, and whether its success proves a node is off.
 
 This is the only such table. It covers fence-agents 4.12, cluster-glue 1.0.12 and our own agents. An
-agent that is not listed is treated as MANAGER.
+agent that is not listed is treated as a MANAGER that resumes suspended machines.
 """
 
 from __future__ import annotations
@@ -45,9 +45,8 @@ class FencingMethod(NamedTuple):
     one_node: True if the agent fences only the node named in its 'node' parameter.
     addressed_by: the parameters that are part of the address, such as a port, or a second BMC to
         which the first one forwards commands.
-    resumes: True if the agent treats a suspended virtual machine as off, and resumes it during a
-        reboot. This only causes a warning. Such an agent is not marked `unproven`, because the
-        fencing-guard resource would then refuse the next failover.
+    resumes: True if the agent may treat a suspended virtual machine as off, and resume it with
+        "on". Its device must leave a fenced machine off; see resuming.py.
     """
 
     kind: str
@@ -66,7 +65,14 @@ _TABLE = (
     (FencingMethod(BMC_DEVICE, chosen_by=("systems_uri",), one_node=True), "fence_bmc_redfish"),
     (FencingMethod(BMC_DEVICE, chosen_by=("module", *PLUG), one_node=True), "fence_racadm"),
     (FencingMethod(MANAGER, chosen_by=PLUG, one_node=True), "fence_libvirt"),
-    (FencingMethod(MANAGER, chosen_by=PLUG, resumes=True), "fence_virsh fence_vmware*"),
+    # These never report a suspended machine as off, or their platform cannot save its memory.
+    (FencingMethod(MANAGER, chosen_by=PLUG),
+     "fence_docker fence_gce fence_kubevirt fence_openstack fence_rhevm fence_xenapi "
+     "external/vcenter"),
+    # These switch physical machines.
+    (FencingMethod(MANAGER, chosen_by=PLUG),
+     "fence_bladecenter fence_cisco_ucs fence_hds_cb fence_hpblade fence_ibmblade "
+     "fence_intelmodular fence_ironic fence_ovh bladehpi external/hetzner"),
     (FencingMethod(BMC_DEVICE, chosen_by=("systems_uri",)), "fence_redfish"),
     # The management module of a Dell chassis has the same interface as the BMC of one server.
     (FencingMethod(BMC_DEVICE, chosen_by=PLUG), "fence_drac5"),
@@ -107,7 +113,9 @@ pcmk_host_list or pcmk_host_map."""
 _METHODS = [(name.rstrip("*"), name.endswith("*"), method)
             for method, names in _TABLE for name in names.split()]
 
-_DEFAULT = FencingMethod(MANAGER, chosen_by=PLUG)
+_DEFAULT = FencingMethod(MANAGER, chosen_by=PLUG, resumes=True)
+"""Most agents for virtual machines report a suspended one as off: those for Proxmox, VMware, virsh,
+VirtualBox, AWS and Azure, among others."""
 
 
 def method_of(agent: str) -> FencingMethod:

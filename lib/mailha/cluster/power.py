@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Call a fence agent as Pacemaker's fencer does, to read the power state or to power off."""
+"""Call a fence agent as Pacemaker's fencer does, to read or to switch the power."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ from mailha.node.machine import Machine
 _KINDS_THAT_CUT_POWER = (fence_agents.BMC_DEVICE, fence_agents.POWER, fence_agents.MANAGER)
 
 POWER_OFF_TIMEOUT = 60.0
+
+POWER_ON_TIMEOUT = 120.0
 
 EXIT_CODE_OFF = 2
 """The exit code of "status" for a node that is powered off. 0 means that it is on."""
@@ -38,6 +40,14 @@ def can_be_read(device: Device) -> bool:
 def power_off(machine: Machine, cib: Cib, device: Device, node: str) -> None:
     """Power a node off with a device. Raises errors.Failed."""
     _call_agent(machine, cib, device, node, "off", POWER_OFF_TIMEOUT)
+
+
+def power_on(machine: Machine, cib: Cib, device: Device, node: str) -> None:
+    """Power a node on. Raises errors.Failed.
+
+    This may resume a suspended machine. Call it only for one that the caller has powered off.
+    """
+    _call_agent(machine, cib, device, node, "on", POWER_ON_TIMEOUT)
 
 
 def is_on(machine: Machine, cib: Cib, device: Device, node: str, timeout: float) -> bool:

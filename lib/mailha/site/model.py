@@ -42,6 +42,9 @@ _FENCER_PARAMETERS = (
     "pcmk_host_map",
     "pcmk_delay_base",
     "pcmk_reboot_retries",
+    "pcmk_reboot_action",
+    "pcmk_off_action",
+    "pcmk_on_action",
     "race_delay",
 )
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Mapping, Sequence
 
 from mailha.agent.loading import FENCE_AGENTS
-from mailha.cluster import watchdog
+from mailha.cluster import resuming, watchdog
 from mailha.cluster.cib import Cib, CibNode, all_resources, name_in_force
 from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
@@ -175,7 +175,7 @@ def _add_fencing(
     for number, device in enumerate(node_devices, 1):
         name = f"fence_{node}" if number == 1 else f"fence_{node}_{number}"
         names.append(name)
-        parameters = dict(device.parameters)
+        parameters = {**device.parameters, **resuming.parameters_for(device.agent)}
         if device.plug:
             parameters["pcmk_host_map"] = f"{node}:{device.plug}"
         else:

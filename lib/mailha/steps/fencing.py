@@ -12,6 +12,7 @@ import contextlib
 import json
 from typing import Mapping, Sequence
 
+from mailha.cluster.fence_agents import method_of
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable
@@ -146,6 +147,17 @@ def _stop_power_on(host: Node) -> None:
     host.attempt(["systemctl", "stop", POWER_ON])  # the unit exists only while it is running
 
 
+def _require_not_suspended(peer: Node, device: FencingDevice) -> None:
+    """Raise errors.Failed unless the machine runs. The test may begin long after the questions."""
+    try:
+        devices.require_on(peer, device)
+    except devices.ReportsOff:
+        raise errors.Failed(
+            f"{device.place} is off or suspended, so the fencing of {device.node} was not tested",
+            remedy=f"start {device.node}; if it is running, correct the answers",
+        ) from None
+
+
 def power_cycle(
     machine: Machine, hosts: Mapping[str, Node], node: str, node_devices: Sequence[FencingDevice]
 ) -> None:
@@ -154,13 +166,16 @@ def power_cycle(
     Raises errors.Failed if it does not. If the local machine restarts, the next run of setup
     evaluates the test with finish().
     """
+    peer = next(host for name, host in hosts.items() if name != node)
+    resuming = [device for device in node_devices if method_of(device.agent).resumes]
+    for device in resuming:
+        _require_not_suspended(peer, device)
     for host in hosts.values():
         _start_power_on(host, node_devices)
         # Either machine may lose its power now.
         host.run(["sync"])
     record = {"node": node, "address": place(node_devices), "boots": read_boot_ids(hosts)}
     machine.files.write_atomic(PENDING_TEST, json.dumps(record).encode(), 0o600)
-    peer = next(host for name, host in hosts.items() if name != node)
     try:
         devices.power_off_and_on(peer, node_devices)
     except errors.Failed:
@@ -168,6 +183,9 @@ def power_cycle(
         # has gone down, it was a refusal.
         if read_boot_ids(hosts) == record["boots"]:
             machine.files.remove(PENDING_TEST)
+            if resuming:
+                for host in hosts.values():
+                    _stop_power_on(host)
             raise
     if not wait_until(RESTART_TIMEOUT, lambda: finish(machine, hosts)):
         machine.files.remove(PENDING_TEST)

@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Collection
 
 from mailha.check import safety
+from mailha.cluster import resuming
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import Finding
@@ -115,7 +116,8 @@ def objection(
     consequence = "so the mail service could not run anywhere"
     if target not in status.online:
         return errors.Failed(
-            f"{target} is not online, {consequence}", remedy=f"power on {target} first"
+            f"{target} is not online, {consequence}",
+            remedy=resuming.how_to_power_on(view.situation.cib, target),
         )
     if target in status.standby:
         return errors.Failed(

@@ -46,6 +46,10 @@ PROXMOX_LOCK_NOTE = """\
 Proxmox refuses to stop a virtual machine that is locked, for example during a backup or a \
 snapshot. If the active node fails at that time, the failover waits until the lock is released."""
 
+STAYS_OFF_NOTE = """\
+After a failover, the fenced machine stays off until you power it on. Fencing does not start it, \
+because that would resume a suspended machine, which still has the mail disk mounted."""
+
 _DEFAULT_KINDS = {"vmware": "vmware", "kvm": "proxmox", "qemu": "proxmox"}
 """The default kind of fencing device for each output of `systemd-detect-virt`."""
 
@@ -256,6 +260,8 @@ class FencingQuestions:
         method = method_of(offer.agent)
         if method.kind == MANAGER and not are_tested:
             self._warn_of_host_failure()
+        if method.resumes and not are_tested:
+            self._terminal.say(STAYS_OFF_NOTE)
         if offer.agent == "fence_pve" and not are_tested:
             self._terminal.say(PROXMOX_LOCK_NOTE)
         max_addresses = 2 if method.kind == POWER else 1

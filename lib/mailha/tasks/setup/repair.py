@@ -15,6 +15,7 @@ from mailha.site.model import Pair
 from mailha.steps import cluster, config_sync, corosync, link_check, local_mail, units, users
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps.clients import AddClientResources
+from mailha.tasks.setup.steps.fenced_machines import LeaveFencedMachinesOff
 from mailha.tasks.setup.steps.private_data import CloseParents
 from mailha.tasks.setup.steps.program_settings import RestoreSettings
 from mailha.tasks.setup.steps.stop_order import StopMtaFirst
@@ -75,6 +76,7 @@ REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
     catalog.RUNS_OUTSIDE: lambda pair, node: [units.GuardStandby(pair)],
     catalog.CLUSTER_DISABLED: lambda pair, node: [corosync.StartCluster(node)],
     catalog.BOOT_DELAY: lambda pair, node: [corosync.DelayBoot(node)],
+    catalog.FENCE_RESUMES: lambda pair, node: [LeaveFencedMachinesOff(pair.active)],
     catalog.SITE_SETTING: _settings,
     catalog.SITE_SETTING_OF_NODE: _settings,
     catalog.LOCAL_RELAY: _relay,
@@ -84,6 +86,9 @@ REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
     catalog.LINK_CHECK: lambda pair, node: [link_check.IgnoreCarrier(pair.active)],
 }
 """The steps for each other finding, in their order. They get the node that the finding names."""
+
+IN_ANY_PAIR = (catalog.FENCE_RESUMES,)
+"""Those of REPAIRS that need no site list, which a pair from an early release lacks."""
 
 
 def steps(pair: Pair, findings: Iterable[Finding]) -> list[Step]:

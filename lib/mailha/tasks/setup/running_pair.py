@@ -61,7 +61,8 @@ def find_work(machine: Machine, terminal: Terminal) -> Work:
     own, others, repairs = [], [], []
     for finding in report.findings:
         is_accepted = finding.check in ignored
-        if is_whole_site and finding.kind in repair.REPAIRS and not is_accepted:
+        is_possible = is_whole_site or finding.kind in repair.IN_ANY_PAIR
+        if is_possible and finding.kind in repair.REPAIRS and not is_accepted:
             repairs.append(finding)
         if finding.kind in repair.EXTENDS or finding in repairs:
             own.append(finding)
