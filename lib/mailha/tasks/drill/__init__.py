@@ -7,6 +7,7 @@ probe_messages  the recipient address for SMTP test messages, and the count of l
 reasons         progress messages that explain why a service is not up again yet
 final_check     the final delivery and login test, run from the previously active node
 failover        the power cut or the switchover, and Pacemaker's record of it
+power_cycle     a power cut after which the drill itself must power the node on
 watchdog        the reset by the node's watchdog
 report          the timeline, as text and as one HTML file
 """

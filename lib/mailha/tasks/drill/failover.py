@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from mailha.cluster import device_parameters, pacemaker, power, probes
 from mailha.cluster.cib import Cib, Resource
-from mailha.cluster.devices import configured_devices, ways_to_fence
+from mailha.cluster.devices import Device, configured_devices, ways_to_fence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers, of_resource
@@ -60,22 +60,25 @@ def find(machine: Machine, cib: Cib) -> tuple[MailService, str]:
     )
 
 
-def cut_power(machine: Machine, cib: Cib, node: str) -> None:
-    """Simulate a dead power supply: power a node off with its fencing devices, bypassing Pacemaker.
-
-    Pacemaker then detects that the node is lost and fences it, which powers it on again.
-    Raises errors.Failed.
-    """
+def cutting_devices(cib: Cib, node: str) -> list[Device]:
+    """Return the devices of the first level that the drill can call. Raises errors.Failed."""
     member = next(candidate for candidate in cib.members() if candidate.name == node)
     for level in ways_to_fence(cib, member, configured_devices(cib, member)):
         usable = [device for device in level if not device.why_unproven]
         if usable and all(map(power.can_be_called, usable)):
-            break
-    else:
-        raise errors.Failed(
-            f"none of the fencing devices for {node} can be used in a drill",
-            remedy="use --switchover; 'mailha check' shows more about fencing",
-        )
+            return usable
+    raise errors.Failed(
+        f"none of the fencing devices for {node} can be used in a drill",
+        remedy="use --switchover; 'mailha check' shows more about fencing",
+    )
+
+
+def cut_power(machine: Machine, cib: Cib, node: str) -> None:
+    """Simulate a dead power supply: power a node off with its fencing devices, bypassing Pacemaker.
+
+    Pacemaker then detects that the node is lost and fences it. Raises errors.Failed.
+    """
+    usable = cutting_devices(cib, node)
     for device in usable:  # so that no error leaves the node with half of its power supplies
         device_parameters.read(machine, cib, device.name)
     for device in usable:

@@ -9,7 +9,7 @@ import time
 from typing import Callable, Sequence
 
 from mailha.check import safety
-from mailha.cluster import cib, pacemaker, witness
+from mailha.cluster import cib, pacemaker, resuming, witness
 from mailha.common import errors
 from mailha.console.terminal import NegativeAnswer
 from mailha.findings.finding import CRITICAL, WARNING
@@ -18,7 +18,7 @@ from mailha.flow.clients import REFUSED, ImapRefused
 from mailha.node.machine import Machine
 from mailha.site import address_move, history, watch_settings
 from mailha.status import failovers, routed
-from mailha.tasks.drill import failover, final_check, probe_messages, report, watchdog
+from mailha.tasks.drill import failover, final_check, power_cycle, probe_messages, report, watchdog
 from mailha.tasks.drill.failover import TimelineEvent
 from mailha.tasks.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
 from mailha.tasks.drill.reasons import RefusalPrinter
@@ -204,7 +204,7 @@ class Drill:
             if self.by_watchdog:
                 fault.enter_context(watchdog.resetting(machine, self._cib, self.old_node))
             elif not self._switchover:
-                failover.cut_power(machine, self._cib, self.old_node)
+                self._cut_power()
             self._inform("The drill has started. Waiting until messages are accepted again.")
             if self._switchover:
                 failover.move(machine, self.service, self.target)
@@ -222,6 +222,14 @@ class Drill:
             for sender in senders:
                 sender.stop()
         return begin
+
+    def _cut_power(self) -> None:
+        node = self.old_node
+        if not resuming.stays_off(self._cib, node):
+            failover.cut_power(self._machine, self._cib, node)
+            return
+        self._inform(f"A fenced node stays off here, so the drill will power on {node} again.")
+        power_cycle.perform(self._machine, self._cib, node, self._warn)
 
     def _wait_for_mail(self, senders: Sequence[DrillSender], last_start: float) -> None:
         """Wait until the group runs again, and each sender has delivered a message since then.
