@@ -15,6 +15,8 @@ user      such as "fencing@pve"; password
 guests    number -> [name, host, 'PROGRAM WORD...']. The program is called like the chassis program
           of ipmi_sim, with ``get power`` or ``set power 0|1``
 dead      hosts that do not respond
+saved     the numbers of hibernated machines. They are "stopped", and "start" would resume them
+orders    a file, to which each order is added as a line: "start 101"
 ========= ==========================================================================================
 """
 
@@ -66,6 +68,7 @@ class Handler(BaseHTTPRequestHandler):
     def _answer(self, manners: dict[str, Any], path: list[str], given: dict[str, list[str]]
                 ) -> tuple[int, Any]:
         guests, dead = manners["guests"], manners.get("dead", [])
+        saved = manners.get("saved", [])
         if path == ["access", "ticket"]:
             if given != {"username": [manners["user"]], "password": [manners["password"]]}:
                 return 401, None
@@ -81,19 +84,26 @@ class Handler(BaseHTTPRequestHandler):
             return 595, None        # "No route to host"
         here = {number: guest for number, guest in guests.items() if guest[1] == host}
         if path[2:] == ["qemu"]:
-            return 200, [{"vmid": int(number), "name": name, "status": self._status(program)}
+            return 200, [{"vmid": int(number), "name": name,
+                          "status": self._status(program, number in saved)}
                          for number, (name, _, program) in here.items()]
         number, order = path[3], path[5]
         if number not in here:
             return 500, None        # "Configuration file ... does not exist"
         program = here[number][2]
         if order == "current":
-            return 200, {"vmid": int(number), "status": self._status(program)}
-        chassis(program, "set", "power", ORDERS[order])
+            return 200, {"vmid": int(number), "status": self._status(program, number in saved)}
+        if "orders" in manners:
+            with open(manners["orders"], "a") as file:
+                print(order, number, file=file)
+        if number not in saved:
+            chassis(program, "set", "power", ORDERS[order])
         return 200, f"UPID:{host}:{order}:{number}"
 
     @staticmethod
-    def _status(program: str) -> str:
+    def _status(program: str, is_saved: bool) -> str:
+        if is_saved:
+            return "stopped"
         return "running" if "power:1" in chassis(program, "get", "power") else "stopped"
 
 

@@ -6,17 +6,13 @@ One setup that is undone fences through Proxmox.
 
 from __future__ import annotations
 
-import json
-import subprocess
-from pathlib import Path
-
 import pytest
 
+import proxmox_host
 from bare_machines import INTERRUPT, STEPWISE, answer, answer_until_restart, booted, let_in
 from cyrus_site import has_old_mail, message_arrives, single_server
 from mailha.steps.state import BEGUN, STOPPED
-from twonode import bmc, proxmox
-from twonode.plan import BMC_PASSWORD, LAN, OUTSIDE_NUMBER
+from proxmox_host import HOST
 from waiting import wait_for
 
 pytestmark = [pytest.mark.each_debian, pytest.mark.weekly]
@@ -37,16 +33,6 @@ CONFIGURATION = ["sh", "-euc", "cat /etc/imapd.conf /etc/postfix/main.cf /etc/po
                  "find /etc/systemd/system /run/systemd/system -name '*mailha*' "
                  "! -path '*/corosync.service.wants/*'"]
 """Prints what the migration changes and the rollback restores. The empty cluster stays."""
-
-HERE = LAN.address(OUTSIDE_NUMBER)
-
-CERTIFICATE = """
-mkdir /made
-cd /made
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 30 -subj /CN=lab \\
-    -addext subjectAltName=IP:{} -keyout key -out certificate
-cat certificate key >both
-"""
 
 
 @pytest.fixture(scope="module")
@@ -90,31 +76,13 @@ def test_undo_before_migration_removes_the_cluster(lab):
 
 @pytest.fixture(scope="module")
 def hypervisor(lab):
-    """Run Proxmox on the machine outside the cluster. Both nodes trust its certificate."""
-    lab.client("sh", "-euc", CERTIFICATE.format(HERE))
-    guests = {str(101 + number): [node, host, f"{bmc.DIRECTORY}/{node}/chassis proxmox"]
-              for number, (node, host) in enumerate(zip(lab.plan.nodes, ("one", "two")))}
-    lab.client("tee", "/made/proxmox.py", input=Path(proxmox.__file__).read_text())
-    lab.client("tee", "/made/manners", input=json.dumps(
-        {"user": "fencing@pve", "password": BMC_PASSWORD, "guests": guests}))
-    with lab.door("outside") as door:
-        service = door.popen(
-            ["/usr/bin/python3", "-IS", "/made/proxmox.py", "--address", HERE, "--port", "8006",
-             "--certificate", "/made/both", "--manners", "/made/manners"],
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
-    assert service.stdout.readline() == b"ready\n"
-    for node in lab.plan.nodes:
-        lab.execute(node, ["sh", "-euc", "cat >/usr/local/share/ca-certificates/pve.crt; "
-                           "update-ca-certificates"], timeout=60,
-                    input=lab.client("cat", "/made/certificate").stdout)
-    yield
-    service.kill()
-    service.wait()
+    with proxmox_host.serving(lab):
+        yield
 
 
 @pytest.mark.weekly
 def test_virtual_machines_are_fenced_by_proxmox(lab, hypervisor):
-    answers = [STEPWISE, ["fencing method", "proxmox"], ["address of the host", HERE],
+    answers = [STEPWISE, ["fencing method", "proxmox"], ["address of the host", HOST],
                ["host on which .* alice", "one"], ["^host on which", "two"],
                ["Login name", "fencing@pve"],
                ["machine alice .VMID", "101"], ["machine bob .VMID", "102"]]
@@ -123,7 +91,7 @@ def test_virtual_machines_are_fenced_by_proxmox(lab, hypervisor):
     wait_for("alice after the restart", lambda: booted(lab, "alice"))
     output = " ".join(answer(lab, *answers, ["move the mail", "n"]).stdout.split())
     for number, node in (("101", "alice"), ("102", "bob")):
-        assert f"{HERE} {number} is the right device for {node}: it has restarted {node}" in output
+        assert f"{HOST} {number} is the right device for {node}: it has restarted {node}" in output
     lab.execute("alice", ["mailha", "setup", "--undo"], input="\n", timeout=300)
     let_in(lab)
 
