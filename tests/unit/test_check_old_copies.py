@@ -10,14 +10,17 @@ import pytest
 from configurations import configuration, device, properties
 from fake_journal import Journal
 from fake_machine import FakeMachine
+from fake_pair import serving_pair
 from test_check import MAIL, facts, primitive, situation
 
-from mailha.check import old_copies, promotion
+from mailha.check import old_copies, promotion, safety
 from mailha.check.sbd import SbdFacts
 from mailha.cluster import cib
 from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
 from mailha.node import drbd
+from mailha.site.devices import FencingDevice
+from mailha.site.model import WITNESS
 
 MIRROR = primitive("mirror", "ocf:linbit:drbd", drbd_resource="mail")
 
@@ -148,12 +151,36 @@ def test_slow_fencing_is_reported(alice, state, seconds):
 
 def test_remedy_for_a_slow_first_level_ends_the_finding(alice):
     [finding] = findings(alice, fenced_by("fence_pve", "watchdog"))
-    _, _, resource, _, name, _, value = shlex.split(finding.remedy.partition(": ")[2])
-    assert resource == "first"
-    assert not findings(alice, fenced_by("fence_pve", "watchdog", **{name: value}))
+    parameters = {}
+    for command in finding.remedy.split("; "):
+        _, _, resource, _, name, _, value = shlex.split(command)
+        assert resource == "first"
+        parameters[name] = value
+    assert not findings(alice, fenced_by("fence_pve", "watchdog", **parameters))
 
 
 def test_slow_pings_leave_less_time_for_fencing(alice):
     alice.journal.ping_int = 45
     finding = findings(alice, fenced_by("fence_ipmi"))[-1]
     assert "only within 20 s" in finding.found and "ping-int" in finding.remedy
+
+
+def test_setup_lets_the_watchdog_follow_a_dead_hypervisor_in_time():
+    def findings_of_pair():
+        with pair.alice.process():
+            report = safety.run_checks(pair.alice, [], login=True)
+        return [finding for finding in report.findings if finding.check == "mirror-slow-fencing"]
+
+    fencing = {}
+    for node in ("alice", "bob"):
+        fencing[node] = [FencingDevice("fence_pve", node, {"ip": "192.0.2.9"}, node)]
+    pair = serving_pair(mirror="mail", fencing=fencing, watchdog=WITNESS, recipient="")
+    for machine in (pair.alice, pair.bob):
+        machine.children.answer(["/usr/sbin/fence_pve"])
+    assert not findings_of_pair()
+    for element in pair.cluster.cib.xpath("//nvpair[@value='30s'][starts-with(@name, 'pcmk_')]"):
+        element.getparent().remove(element)
+    assert len(findings_of_pair()) == 2
+    pair.alice.write("/root/answers", "", 0o600)
+    result = pair.run("setup --answers /root/answers")
+    assert not findings_of_pair() and pair.cluster.active == "alice", result.out + result.err

@@ -6,11 +6,12 @@ The facts are in mailha.check.promotion, and DRBD's rules in mailha.cluster.drbd
 
 from __future__ import annotations
 
+import shlex
 from typing import Iterator
 
 from mailha.check.cluster import Situation
 from mailha.check.promotion import PromotionFacts
-from mailha.cluster import boot, devices, drbd_rules, fencing_time, mirrors, watchdog
+from mailha.cluster import drbd_rules, fencing_time, mirrors, watchdog
 from mailha.cluster.cib import CibNode
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
@@ -75,15 +76,16 @@ def _slow_fencing(situation: Situation, node: CibNode) -> Iterator[Finding]:
     )
     if needed < limit:
         return
-    remedy = "shorten the node timeout, the fencing delays or the watchdog's timeout"
-    levels = devices.levels(situation.cib, node)
-    if notice_time > drbd_rules.USUAL_NOTICE_TIME:
+    commands = []
+    for device, parameters in fencing_time.missing_timeouts(situation.cib).items():
+        for name, value in parameters.items():
+            commands.append(f"crm_resource -r {shlex.quote(device)} -p {name} -v {value}")
+    if commands:
+        remedy = "; ".join(commands)
+    elif notice_time > drbd_rules.USUAL_NOTICE_TIME:
         remedy = "remove ping-int and ping-timeout from DRBD's configuration"
-    elif len(levels) > 1 and fencing_time.lacks_timeout(situation.cib, levels[0][0]):
-        remedy = (
-            f"let its first level give up sooner: crm_resource -r {levels[0][0]} "
-            f"-p {fencing_time.TIMEOUT} -v {boot.FAILED_LEVEL_TIME:.0f}s"
-        )
+    else:
+        remedy = "shorten the node timeout, the fencing delays or the watchdog's timeout"
     yield Finding(
         catalog.MIRROR_SLOW_FENCING,
         WARNING,

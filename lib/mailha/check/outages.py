@@ -13,7 +13,7 @@ import time
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
-from mailha.cluster import constraints, mirrors, update_labels, witness
+from mailha.cluster import constraints, mirrors, resuming, update_labels, witness
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.devices import has_watchdog
 from mailha.cluster.disks import FILESYSTEM
@@ -158,5 +158,6 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
     offline = [node for node in status.nodes if node not in status.online]
     if offline and any(resource.agent == mirrors.AGENT for resource in needed):
         return (f"DRBD's copy on {offline[0]} may be newer than the one here",
-                f"power on {offline[0]}" + "; if it is dead: mailha takeover" * situation.is_pair)
+                resuming.how_to_power_on(situation.cib, offline[0])
+                + "; if it is dead: mailha takeover" * situation.is_pair)
     return "", "'crm_mon -1rf' shows what has failed; 'crm_simulate -sL' shows the bans per node"

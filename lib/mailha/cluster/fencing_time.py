@@ -16,7 +16,8 @@ from mailha.cluster.fence_agents import WATCHDOG
 DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 """The parameters that make a device wait before it acts."""
 
-TIMEOUT = "pcmk_reboot_timeout"
+TIMEOUTS = ("pcmk_reboot_timeout", "pcmk_off_timeout")
+"""Pacemaker uses the second in a level with several devices, or if the agent cannot reboot."""
 
 DEFAULT_TIMEOUT = 60.0
 """Pacemaker's default of stonith-timeout, in seconds."""
@@ -45,10 +46,24 @@ def longest(cib: Cib, node: CibNode, corosync: str, watchdog_time: float) -> flo
     return until_fencing + failing_time + last_time + boot.FENCING_REPORT_TIME
 
 
-def lacks_timeout(cib: Cib, name: str) -> bool:
-    """Return True if a device that does not respond delays the next level for longer than ours."""
-    device = devices.devices(cib).get(name)
-    return device is not None and _timeout(cib, device) > boot.FAILED_LEVEL_TIME
+def timeouts_for(agent: str) -> dict[str, str]:
+    """Return the parameters with which a device gives way to the next level in time."""
+    if agent in FENCE_AGENTS:
+        return {}
+    return dict.fromkeys(TIMEOUTS, f"{boot.FAILED_LEVEL_TIME:.0f}s")
+
+
+def missing_timeouts(cib: Cib) -> dict[str, dict[str, str]]:
+    """Return timeouts_for() each device that could delay the next level for longer."""
+    names = set()
+    for node in cib.members():
+        for level in devices.levels(cib, node)[:-1]:
+            names.update(level)
+    missing = {}
+    for name, device in devices.devices(cib).items():
+        if name in names and _timeout(cib, device) > boot.FAILED_LEVEL_TIME:
+            missing[name] = timeouts_for(device.agent)
+    return missing
 
 
 def _success_time(cib: Cib, device: Device, watchdog_time: float) -> float:
@@ -65,11 +80,9 @@ def _timeout(cib: Cib, device: Device) -> float:
 
     Our agents give up by themselves. Under Pacemaker, the others wait until they are killed.
     """
-    timeout = (
-        _seconds(_resource(cib, device).values(TIMEOUT))
-        or _seconds(property_values(cib, "stonith-timeout"))
-        or DEFAULT_TIMEOUT
-    )
+    default = _seconds(property_values(cib, "stonith-timeout")) or DEFAULT_TIMEOUT
+    resource = _resource(cib, device)
+    timeout = max(_seconds(resource.values(name)) or default for name in TIMEOUTS)
     return min(timeout, boot.FAILED_LEVEL_TIME) if device.agent in FENCE_AGENTS else timeout
 
 

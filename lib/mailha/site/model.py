@@ -45,6 +45,8 @@ _FENCER_PARAMETERS = (
     "pcmk_reboot_action",
     "pcmk_off_action",
     "pcmk_on_action",
+    "pcmk_reboot_timeout",
+    "pcmk_off_timeout",
     "race_delay",
 )
 

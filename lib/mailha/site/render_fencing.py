@@ -6,12 +6,11 @@ from __future__ import annotations
 from typing import Mapping, Sequence
 
 from mailha.agent.loading import FENCE_AGENTS
-from mailha.cluster import resuming, watchdog
+from mailha.cluster import fencing_time, resuming, watchdog
 from mailha.cluster.cib import Cib, CibNode, all_resources, name_in_force
 from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.products.product import Primitive, operations
-from mailha.site.devices import FencingDevice
 from mailha.site.model import DISK, SBD, WITNESS, Site
 from mailha.site.patch import Patch
 
@@ -57,7 +56,7 @@ def add_to_new_pair(patch: Patch, site: Site) -> None:
         if site.watchdog and len(node_devices) == 1:
             parameters[RETRIES] = "1"
             without_level.append(f"fence_{node}")
-        _add_fencing(patch, node, node_devices, parameters)
+        _add_fencing(patch, site, node, parameters)
         if site.watchdog:
             _add_watchdog(patch, site, node, without_level, is_only_fencing=not node_devices)
 
@@ -85,12 +84,18 @@ def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
         _add_watchdog(patch, site, node.name, without_level, is_only_fencing=not names)
         in_new_levels.update(without_level)
     for name in sorted(in_new_levels):
-        patch.set_parameters(running, name, {RETRIES: "1"})
+        timeouts = _timeouts(site, devices(running)[name].agent)
+        patch.set_parameters(running, name, {RETRIES: "1", **timeouts})
     for resource in all_resources(running):
         if resource.agent == GUARD:
             # The guard must be able to wait for a rejoining node.
             patch.set_start_timeout(running, resource, watchdog.GUARD_START_TIMEOUT)
     return patch
+
+
+def _timeouts(site: Site, agent: str) -> dict[str, str]:
+    """Return the parameters with which the watchdog gets its turn while DRBD allows a failover."""
+    return fencing_time.timeouts_for(agent) if site.watchdog and site.mirror else {}
 
 
 def power_devices(running: Cib, node: CibNode) -> list[str]:
@@ -163,8 +168,8 @@ def _add_device(patch: Patch, name: str, agent: str, parameters: dict[str, str])
 
 def _add_fencing(
     patch: Patch,
+    site: Site,
     node: str,
-    node_devices: Sequence[FencingDevice],
     first_device_parameters: Mapping[str, str],
 ) -> None:
     """Add the fencing devices of one node.
@@ -172,10 +177,11 @@ def _add_fencing(
     first_device_parameters: extra parameters for the first device, such as a fencing delay.
     """
     names = []
-    for number, device in enumerate(node_devices, 1):
+    for number, device in enumerate(site.fencing.get(node, []), 1):
         name = f"fence_{node}" if number == 1 else f"fence_{node}_{number}"
         names.append(name)
         parameters = {**device.parameters, **resuming.parameters_for(device.agent)}
+        parameters.update(_timeouts(site, device.agent))
         if device.plug:
             parameters["pcmk_host_map"] = f"{node}:{device.plug}"
         else:

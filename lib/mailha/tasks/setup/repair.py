@@ -15,7 +15,7 @@ from mailha.site.model import Pair
 from mailha.steps import cluster, config_sync, corosync, link_check, local_mail, units, users
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps.clients import AddClientResources
-from mailha.tasks.setup.steps.fenced_machines import LeaveFencedMachinesOff
+from mailha.tasks.setup.steps.fence_parameters import LeaveFencedMachinesOff, LimitEarlyLevels
 from mailha.tasks.setup.steps.private_data import CloseParents
 from mailha.tasks.setup.steps.program_settings import RestoreSettings
 from mailha.tasks.setup.steps.stop_order import StopMtaFirst
@@ -77,6 +77,7 @@ REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
     catalog.CLUSTER_DISABLED: lambda pair, node: [corosync.StartCluster(node)],
     catalog.BOOT_DELAY: lambda pair, node: [corosync.DelayBoot(node)],
     catalog.FENCE_RESUMES: lambda pair, node: [LeaveFencedMachinesOff(pair.active)],
+    catalog.MIRROR_SLOW_FENCING: lambda pair, node: [LimitEarlyLevels(pair.active)],
     catalog.SITE_SETTING: _settings,
     catalog.SITE_SETTING_OF_NODE: _settings,
     catalog.LOCAL_RELAY: _relay,
@@ -87,7 +88,7 @@ REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
 }
 """The steps for each other finding, in their order. They get the node that the finding names."""
 
-IN_ANY_PAIR = (catalog.FENCE_RESUMES,)
+IN_ANY_PAIR = (catalog.FENCE_RESUMES, catalog.MIRROR_SLOW_FENCING)
 """Those of REPAIRS that need no site list, which a pair from an early release lacks."""
 
 

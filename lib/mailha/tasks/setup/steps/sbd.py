@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from mailha.cluster import devices, mirrors, watchdog
+from mailha.cluster import devices, fencing_time, mirrors, watchdog
 from mailha.cluster.cib import Cib, all_resources, spellings
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
@@ -252,5 +252,6 @@ def removal_command(running: Cib) -> list[str]:
     for level in running.section("fencing-topology"):
         if level.get("id", "").startswith(render_fencing.FIRST_LEVEL):
             device = level.get("devices", "")
-            paths.append(f"//primitive[@id='{device}']//nvpair[@name='{render_fencing.RETRIES}']")
+            for name in (render_fencing.RETRIES, *fencing_time.TIMEOUTS):
+                paths.append(f"//primitive[@id='{device}']//nvpair[@name='{name}']")
     return ["cibadmin", "--delete-all", "--force", "--xpath", " | ".join(paths)]
