@@ -21,7 +21,7 @@ from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.site.backup import layout
 from mailha.tasks.description import Description
-from mailha.tasks.spare import snapshot, transfer
+from mailha.tasks.spare import changes, snapshot, transfer
 
 MAIL = {"anna/new/1": "to anna", "anna/dovecot.index": "1"}
 
@@ -75,7 +75,7 @@ class Copy(transfer.SpareCopy):
         if "--relative" in argv and not is_for_new_directories:
             self._act(ADDING if "--ignore-existing" in argv else CHANGES if stdin else FIRST)
         argv = [word.replace(transfer.MIRROR, f"{self._top}/mirror") for word in argv]
-        result = subprocess.run(argv, input=stdin, capture_output=True)
+        result = subprocess.run(argv, input=stdin, capture_output=True, env=environment)
         return ChildResult(result.returncode, result.stdout, result.stderr)
 
     def writing(self, files):
@@ -294,10 +294,10 @@ def test_file_that_changes_while_it_is_copied_is_copied_again(copy, monkeypatch)
     def clone(source, target):
         original(source, target)
         if source.endswith("/index"):
-            next(changes, lambda: None)()
+            next(writes, lambda: None)()
 
     fill(copy.mail, {"inbox/index": "1", "inbox/cache": "1"})
-    original, changes = (
+    original, writes = (
         snapshot._clone,
         iter([copy.writing({"inbox/index": "2", "inbox/cache": "2"})]),
     )
@@ -338,6 +338,35 @@ def test_link_of_a_user_is_not_followed(copy, tmp_path, moment):
     with contextlib.suppress(errors.Failed):  # a later pass deletes no directory for a link
         copy.send(**{moment: [replace]})
     assert "secret" not in [name for *_, names in os.walk(tmp_path / "mirror") for name in names]
+
+
+@pytest.mark.parametrize(
+    "code, stderr, reason",
+    [
+        (-9, b"", "was killed"),
+        (-9, b"find: '/mail/a': No such file or directory\n", "was killed"),
+        (1, b"", "the search for changes"),
+        (1, b"find: '/a': No such file or directory\nfind: '/b': Input/output error\n", "/b"),
+        (1, b"Failed to connect to bus: No such file or directory\n", "Failed to connect"),
+    ],
+)
+def test_copy_with_a_failed_search_does_not_count(copy, monkeypatch, code, stderr, reason):
+    def capture(argv, *others):
+        return ChildResult(code, b"", stderr) if argv[0] == "find" else original(argv, *others)
+
+    original = copy.capture
+    monkeypatch.setattr(copy, "capture", capture)
+    with pytest.raises(errors.Failed, match=reason):
+        copy.send(dumps=[copy.writing({"anna/new/2": "new"})])
+    assert not list((copy._top / "mirror").rglob("description.json"))
+
+
+def test_file_that_vanishes_during_a_search_does_not_fail_the_copy(copy, monkeypatch):
+    search = changes.search
+    gone = str(copy.mail / "it's\ngone")
+    monkeypatch.setattr(changes, "search", lambda paths, since: search([*paths, gone], since))
+    copy.send(dumps=[copy.writing({"anna/new/2": "new"})])
+    assert tree(copy.mirror)["anna/new/2"] == "new"
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,8 @@ import os
 import re
 from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 
+from mailha.common import errors
+from mailha.node.commands import ChildResult, describe_exit
 from mailha.sync.selection import ancestors
 
 SIDE_FILES = ("-wal", "-shm", "-journal")
@@ -16,6 +18,8 @@ ANY_FILE = "+! */"
 """Before only_below(), this rule saves time. It adds the files in the parents of the paths."""
 
 LISTING = "--out-format=%i %n"
+
+_VANISHED = re.compile(r"find: .*: (No such file or directory|Not a directory)")
 
 Places = Mapping[str, Collection[str]]
 """The paths of each inode."""
@@ -51,6 +55,20 @@ def search(paths: Sequence[str], since: float) -> list[str]:
     # Most files are there, and a Maildir's messages are never changed in place.
     read_messages = ["-name", "cur", "-links", "2", "-prune"]
     return ["find", *paths, "-xdev", *is_new, "-printf", r"%y %D:%i %T@ %p\0", "-o", *read_messages]
+
+
+def output_of(result: ChildResult) -> bytes:
+    """Return what find has printed. Raises errors.Failed if that may be incomplete.
+
+    A file that vanishes makes find fail too. That is no gap, because its parent has changed.
+    """
+    messages = os.fsdecode(result.stderr).splitlines()
+    faults = [message for message in messages if not _VANISHED.fullmatch(message)]
+    is_harmless = result.code == 1 and bool(messages) and not faults
+    if result.code != 0 and not is_harmless:
+        cause = f": {errors.printable(faults[0])}" if faults else ""
+        raise errors.Failed(f"the search for changes {describe_exit(result.code)}{cause}")
+    return result.stdout
 
 
 def parse(output: bytes) -> Changes:

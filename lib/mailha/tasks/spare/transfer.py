@@ -123,7 +123,7 @@ class SpareCopy(saving.Backup):
         known = documents.read(machine, MACHINE_FACTS, Description)
         if known and 0 <= described.time - known.time < MAX_FACTS_AGE:
             search = ["find", *_FACTS_SOURCES, "-newerct", f"@{known.time - _TIMESTAMP_STEP:.3f}"]
-            if not self.capture([*search, "-print", "-quit"], ENVIRONMENT).stdout:
+            if not changes.output_of(self.capture([*search, "-print", "-quit"], ENVIRONMENT)):
                 for name in description.OF_MACHINE:
                     setattr(described, name, getattr(known, name))
                 return
@@ -139,8 +139,8 @@ class SpareCopy(saving.Backup):
         return self._machine.clock.wall() - _TIMESTAMP_STEP
 
     def _search(self, since: float) -> Changes:
-        # find fails if a file has vanished. Its parent has then changed.
-        found = changes.parse(self.capture(changes.search(self._paths, since), ENVIRONMENT).stdout)
+        result = self.capture(changes.search(self._paths, since), ENVIRONMENT)
+        found = changes.parse(changes.output_of(result))
         self._changed |= found.directories
         return found
 
