@@ -298,10 +298,10 @@ def test_file_that_changes_while_it_is_copied_is_copied_again(copy, monkeypatch)
 
     fill(copy.mail, {"inbox/index": "1", "inbox/cache": "1"})
     original, writes = (
-        snapshot._clone,
+        snapshot.clone,
         iter([copy.writing({"inbox/index": "2", "inbox/cache": "2"})]),
     )
-    monkeypatch.setattr(snapshot, "_clone", clone)
+    monkeypatch.setattr(snapshot, "clone", clone)
     copy.send()
     assert tree(copy.mirror / "inbox") == {"index": "2", "cache": "2"}
 

@@ -8,7 +8,7 @@ On the pair:
 on_pair     the options that work on a node
 plan        make a machine the spare, and undo that
 sending     send a copy; mailha-watch.timer starts that on the active node
-transfer    the passes of rsync; `changes` and `snapshot` serve them
+transfer    the passes of rsync; `changes`, `snapshot` and `mboxes` serve them
 
 On the spare:
 on_spare    the options that work there

@@ -29,10 +29,12 @@ class Changes(NamedTuple):
     """The result of a search.
 
     directories: those whose entries or files have changed.
+    sizes: the size of each regular file that has changed.
     """
 
     directories: set[str]
     places: Places
+    sizes: Mapping[str, int]
 
     @property
     def paths(self) -> set[str]:
@@ -54,7 +56,8 @@ def search(paths: Sequence[str], since: float) -> list[str]:
     is_new = ["-newerct", f"@{since:.3f}"]
     # Most files are there, and a Maildir's messages are never changed in place.
     read_messages = ["-name", "cur", "-links", "2", "-prune"]
-    return ["find", *paths, "-xdev", *is_new, "-printf", r"%y %D:%i %T@ %p\0", "-o", *read_messages]
+    report = ["-printf", r"%y %D:%i %T@ %s %p\0"]
+    return ["find", *paths, "-xdev", *is_new, *report, "-o", *read_messages]
 
 
 def output_of(result: ChildResult) -> bytes:
@@ -75,15 +78,18 @@ def parse(output: bytes) -> Changes:
     """Return the result of search()."""
     directories = set()
     places: dict[str, list[str]] = {}
+    sizes = {}
     for entry in os.fsdecode(output).split("\0")[:-1]:
-        kind, inode, modified, path = entry.split(" ", 3)
+        kind, inode, modified, size, path = entry.split(" ", 4)
+        if kind == "f":
+            sizes[path] = int(size)
         if kind == "d":
             directories.add(path)
         else:
             directories.add(os.path.dirname(path))
             inode += f" {modified}"  # a new file often gets the inode of one that was just deleted
         places.setdefault(inode, []).append(path)
-    return Changes(directories, places)
+    return Changes(directories, places, sizes)
 
 
 def only_below(paths: Iterable[str]) -> list[str]:
@@ -96,6 +102,11 @@ def only_below(paths: Iterable[str]) -> list[str]:
     rules = [f"+ {path}/" for path in set(ancestors(tops)) if path]
     rules += [f"+ {path}/***" for path in tops]
     return [*sorted(rules), "- *"]
+
+
+def only_file(path: str) -> str:
+    """Return the rule that adds a file to only_below(), without the other files next to it."""
+    return f"+ {_pattern(path)}"
 
 
 def deleting_side_files(directories: Iterable[str] = ()) -> list[str]:

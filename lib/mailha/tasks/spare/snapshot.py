@@ -5,6 +5,9 @@ An index, its log and its cache make sense only together, and so do a database a
 program can recover them from any single moment, as it does after a power cut. rsync needs too long
 for that, but a local copy needs milliseconds. It is repeated until no file has changed meanwhile.
 No lock is taken, so no program waits.
+
+The mbox files are left to mailha.tasks.spare.mboxes, because they belong together across
+directories.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ import stat
 from typing import Callable, Iterable, Iterator, Sequence
 
 from mailha.node.machine import Machine
+from mailha.products.counters import opened
 from mailha.products.database_servers import is_database
 from mailha.site.places import is_within
 from mailha.sync import safe_paths
@@ -28,10 +32,12 @@ PATIENCE = 10.0
 MAX_SIZE = 1 << 30
 """The most bytes that are copied from one directory."""
 
-_CLOCK_TICK = 0.02
+CLOCK_TICK = 0.02
 """Two changes of a file within so many seconds can leave the same ctime."""
 
 _POLL_INTERVAL = 2.0
+
+_MBOX_START = b"From "
 
 _Files = dict[str, os.stat_result]
 
@@ -42,6 +48,7 @@ class Snapshot:
     tops: the paths of the site. No link below them is followed.
     since: the files that have not changed after that time are on the spare already.
     poll: raises if the copy must be aborted.
+    room: the bytes that further copies may take.
     taken, unsettled: the directories that were copied, and those that could not be.
     """
 
@@ -55,7 +62,7 @@ class Snapshot:
     ) -> None:
         self._clock, self._tops, self._target = machine.clock, tops, os.path.realpath(target)
         self._since, self._poll, self._polled_at = since, poll, machine.clock.monotonic()
-        self._room = shutil.disk_usage(target).free // 2
+        self.room = shutil.disk_usage(target).free // 2
         self.taken: list[str] = []
         self.unsettled: list[str] = []
 
@@ -77,25 +84,34 @@ class Snapshot:
     def _take(self, path: str) -> bool:
         deadline = self._clock.monotonic() + PATIENCE
         copied: _Files = {}
-        with self._opened(path) as source, contextlib.ExitStack() as on_failure:
-            self._create(path)
+        with self.opened(path) as source, contextlib.ExitStack() as on_failure:
+            self.create(path)
             on_failure.callback(_delete, self._target + path, copied)
             while self._clock.monotonic() < deadline:
-                self._poll_if_due()
-                quiet_since, before = self._clock.wall() - _CLOCK_TICK, _list_files(source)
+                self.poll_if_due()
+                quiet_since, before = self._clock.wall() - CLOCK_TICK, self._list(source, path)
                 wanted = self._wanted(before)
                 size = sum(status.st_size for status in wanted.values())
-                if size > min(MAX_SIZE, self._room):
+                if size > min(MAX_SIZE, self.room):
                     break
                 # A program can set the mtime to the future.
                 if all(min(s.st_mtime, s.st_ctime) < quiet_since for s in wanted.values()):
                     _update(source, self._target + path, copied, wanted)
-                    if _has_held_still(before, _list_files(source)):
-                        self._room -= size
+                    if _has_held_still(before, self._list(source, path)):
+                        self.room -= size
                         on_failure.pop_all()
                         return True
-                self._clock.sleep(_CLOCK_TICK / 4)
+                self._clock.sleep(CLOCK_TICK / 4)
         return False
+
+    def _list(self, source: str, path: str) -> _Files:
+        """Return the files of a directory, without the changed ones that may be an mbox."""
+        files = _list_files(source)
+        for name, status in list(files.items()):
+            if status.st_ctime > self._since and not name.endswith(SIDE_FILES):
+                if status.st_size == 0 or is_mbox(source, f"{path}/{name}"):
+                    del files[name]
+        return files
 
     def _wanted(self, files: _Files) -> _Files:
         """Return the changed files, and each side file: the spare deletes those that it lacks."""
@@ -106,23 +122,34 @@ class Snapshot:
         return wanted
 
     @contextlib.contextmanager
-    def _opened(self, path: str) -> Iterator[str]:
+    def opened(self, path: str) -> Iterator[str]:
         """Yield a name for a directory of the site, or above it, that no user can redirect."""
         top = min((top for top in self._tops if is_within(path, [top])), default=path)
         with safe_paths.parent(top, f"{path.removeprefix(top)}/.") as (directory, _):
             yield f"/proc/self/fd/{directory}"
 
-    def _create(self, path: str) -> None:
+    def create(self, path: str) -> None:
         """Create a directory and its parents. rsync gives their owners and modes to the spare."""
         for part in sorted({path, *ancestors([path])} - {""}):
             if not os.path.isdir(self._target + part):
-                with self._opened(part) as source:
-                    _clone(f"{source}/.", self._target + part)
+                with self.opened(part) as source:
+                    clone(f"{source}/.", self._target + part)
 
-    def _poll_if_due(self) -> None:
+    def poll_if_due(self) -> None:
+        """Raise if the copy must be aborted."""
         if self._clock.monotonic() - self._polled_at >= _POLL_INTERVAL:
             self._poll()
             self._polled_at = self._clock.monotonic()
+
+
+def is_mbox(directory: str, path: str) -> bool:
+    """Return True if a file is an mbox with messages. directory: its parent, from opened()."""
+    parent, name = os.path.split(path)
+    if parent.endswith(("/cur", "/new", "/tmp")) and os.path.isdir(f"{directory}/../cur"):
+        return False  # procmail also begins the messages of a Maildir with that line
+    with contextlib.suppress(FileNotFoundError, ValueError), opened(f"{directory}/{name}") as file:
+        return file.read(len(_MBOX_START)) == _MBOX_START
+    return False
 
 
 def _list_files(directory: str) -> _Files:
@@ -156,11 +183,12 @@ def _update(source: str, target: str, copied: _Files, wanted: _Files) -> None:
         del copied[name]
     for name in wanted.keys() - copied.keys():
         with contextlib.suppress(FileNotFoundError):
-            _clone(f"{source}/{name}", f"{target}/{name}")
+            clone(f"{source}/{name}", f"{target}/{name}")
             copied[name] = wanted[name]
 
 
-def _clone(source: str, target: str) -> None:
+def clone(source: str, target: str) -> None:
+    """Copy a file or an empty directory with its attributes. Raises OSError."""
     with safe_paths.parent("", target) as (directory, name):
         safe_paths.clone(source, directory, name)
 

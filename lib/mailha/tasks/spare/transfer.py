@@ -6,7 +6,8 @@
 2. Passes that delete no message send what has changed meanwhile, before and after the dumps. So a
    message that has left the queue for a database is in the dump, and the files to which the dump
    refers follow it.
-3. A snapshot brings the files of each directory that has changed again from one moment.
+3. A snapshot brings the files of each directory that has changed again from one moment. Then it
+   brings all mbox files of each user from one moment, so no index is newer than its mbox.
 4. The last passes only add files. An index says that a message has left only if that happened
    before them, so they find its file. They are repeated while a file keeps moving.
 
@@ -34,6 +35,7 @@ from mailha.tasks import description, saving
 from mailha.tasks.description import Description
 from mailha.tasks.spare import changes, copies, receiving
 from mailha.tasks.spare.changes import Changes
+from mailha.tasks.spare.mboxes import MboxSnapshot
 from mailha.tasks.spare.snapshot import Snapshot
 
 CLEANUP_UNIT = "mailha-spare-copy"
@@ -157,12 +159,19 @@ class SpareCopy(saving.Backup):
         self._machine.files.make_directory(target)
         snapshot = Snapshot(self._machine, self._paths, target, since, self._check)
         snapshot.take(directories)
-        if snapshot.taken:
+        mboxes = MboxSnapshot(self._machine, snapshot, target, self._send_file)
+        mboxes.take(lambda: self._search(since))
+        if snapshot.taken or mboxes.taken:
             # A torn file on the spare can have the size and the time of the whole one.
-            options = ["--ignore-times", "--omit-dir-times", "--delete", "--", f"{target}/"]
+            options = ["--ignore-times", "--omit-dir-times", "--", f"{target}/"]
+            if snapshot.taken:
+                options.insert(0, "--delete")
             self._rsync(options, changes.deleting_side_files(snapshot.taken))
         shutil.rmtree(target)
-        return snapshot.unsettled
+        return [*snapshot.unsettled, *mboxes.unsettled]
+
+    def _send_file(self, path: str) -> None:
+        self._send_below({path}, "--ignore-times", [changes.only_file(path)])
 
     def _add_files(self, since: float) -> set[str]:
         """Send the files that the spare lacks. Return the directories of those that escape.
