@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 
 import fake_spare
 import pytest
@@ -35,6 +36,7 @@ from mailha.pair import keys
 from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
 from mailha.site import spare
+from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks.spare import command, copies, serving
 from mailha.tasks.spare.receiving import PAIR, SERVING
 from mailha.tasks.spare.state import State
@@ -224,6 +226,82 @@ def test_spare_that_the_pair_could_not_release_is_deleted_only_on_request():
     assert "--ignore only-copy" in refuse(pair, UNDO)
     succeed(pair, f"{UNDO} --ignore only-copy", "carol")
     assert not mail_of_copies(pair.carol)
+
+
+@pytest.mark.parametrize("keys", ["", "ssh-ed25519 AAAA admin\n", None])
+def test_lost_key_does_not_let_undo_delete_the_only_mail(keys):
+    pair = orphaned()
+    pair.carol.files.remove(AUTHORIZED_KEYS)
+    if keys is not None:
+        pair.carol.write(AUTHORIZED_KEYS, keys)
+    output = succeed(pair, "spare", "carol")
+    assert "is the spare of" in output and "lacks the pair's key" in output
+    assert "has not given up this spare" in refuse(pair, UNDO)
+    succeed(pair, TAKE_OVER, "carol")
+    assert pair.carol.read(MAIL) == "second"
+
+
+def test_lost_key_is_installed_again_by_the_command_that_the_warning_names():
+    pair = receiving()
+    pair.carol.write(AUTHORIZED_KEYS, "")
+    assert "run 'mailha spare HOST' on the active node" in succeed(pair, "spare", "carol")
+    succeed(pair, "spare carol --yes")
+    assert "warning" not in succeed(pair, "spare", "carol")
+
+
+def test_record_of_release_1_5_0_opens_and_is_no_release():
+    pair = receiving()
+    record = {"addresses": [FLOATING], "caller": pair.alice.address, "called": 1700000000.0}
+    pair.carol.write(PAIR, json.dumps(record))
+    assert "has not given up this spare" in refuse(pair, UNDO)
+    succeed(pair, UNDO)
+    succeed(pair, UNDO, "carol")
+    assert not mail_of_copies(pair.carol)
+
+
+def test_release_ends_when_the_machine_becomes_the_spare_again():
+    pair = released()
+    succeed(pair, "spare carol --yes")
+    lose_pair(pair)
+    pair.carol.write(AUTHORIZED_KEYS, "")
+    assert "has not given up this spare" in refuse(pair, UNDO)
+
+
+def test_release_ends_with_the_next_copy():
+    """The pair's --undo was interrupted after its request, and the key is still there."""
+    pair = receiving()
+    record = json.loads(pair.carol.read(PAIR))
+    pair.carol.write(PAIR, json.dumps({**record, "is_released": True}))
+    send(pair, "second")
+    assert "has not given up this spare" in refuse(pair, UNDO)
+
+
+def test_new_pair_at_the_old_address_does_not_displace_the_only_mail():
+    lost = orphaned().carol
+    pair = without_spare()
+    for directory in (copies.DIRECTORY, spare.STATE_DIRECTORY):
+        shutil.copytree(lost.path(directory), pair.carol.path(directory))
+    assert "the copies of an earlier pair" in refuse(pair, "spare carol --yes", "alice")
+    succeed(pair, f"{UNDO} --ignore only-copy", "carol")
+    succeed(pair, "spare carol --yes")
+
+
+def test_damaged_record_does_not_let_another_pair_take_the_copies():
+    pair = receiving()
+    pair.carol.write(PAIR, "")
+    assert "is not empty" in refuse(pair, "spare carol --yes", "alice")
+
+
+@pytest.mark.parametrize("make", [serving_spare, former_spare])
+@pytest.mark.parametrize("record", [None, ""], ids=["lost", "of 1.4"])
+def test_undo_keeps_the_copies_if_the_served_one_is_unknown(make, record):
+    pair = make()
+    machine = pair.carol if make is serving_spare else pair.alice
+    machine.files.remove(SERVING)
+    if record is not None:
+        machine.write(SERVING, record)
+    assert "does not know from which copy" in refuse(pair, UNDO, machine.name)
+    succeed(pair, f"{UNDO} --ignore only-copy", machine.name)
 
 
 def test_undo_keeps_the_copy_that_is_newer_than_the_served_one():

@@ -78,6 +78,8 @@ def add(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     host = _log_in(machine, terminal, options, present)
     items = [("  -", text) for text in plan.describe(machine, view, host, interval)]
     new = plan.new_target(machine, host, interval)
+    if not (present and _has_same_key(present, new)):
+        plan.require_own_copies(machine, view, host)
     fallback = _ask_other_spare(machine, view, present, new)
     for warning in plan.warnings(machine):
         terminal.warn(warning)

@@ -72,6 +72,11 @@ def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         terminal.say(f"A copy is being restored; 'journalctl -fu {proof.UNIT}' shows a test.")
     if record.failure:
         terminal.warn(f"the last restore test has failed: {record.failure}")
+    if present is State.RECEIVING and not receiving.is_authorized(machine):
+        terminal.warn(
+            "root's authorized_keys lacks the pair's key, so no copy can arrive; if the pair still "
+            "needs this spare, run 'mailha spare HOST' on the active node"
+        )
     if newest and present is State.RECEIVING:
         _warn_about_gaps(terminal, newest)
         if newest.changed is None:
@@ -94,13 +99,10 @@ def delete_unreleased(machine: Machine, terminal: Terminal, options: argparse.Na
 
 def delete(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Delete the copies, and all that makes this machine a spare."""
-    node, shown, served = local(machine), state.read(machine), serving.served_copy(machine)
-    newest = max(serving.complete_copies(machine), default="")
-    if "" < served < newest and ONLY_COPY not in options.ignore:
-        raise errors.Failed(
-            f"the site was restored from {served}, so only the copy {newest} has the later mail",
-            remedy=f"take that mail from it, in {copies.DIRECTORY}; then add --ignore {ONLY_COPY}",
-        )
+    node = local(machine)
+    shown = state.read(machine)
+    if shown is not State.RELEASED and ONLY_COPY not in options.ignore:
+        _require_newest_served(machine)
     terminal.say(f"All copies in {copies.DIRECTORY} are deleted, and the pair's key is removed.")
     if receiving.is_serving(machine):
         terminal.say("The site keeps serving, with its mail.")
@@ -118,6 +120,24 @@ def delete(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
         with copies.locked(machine):
             copies.delete_all(machine)
         node.run(["rm", "-rf", STATE_DIRECTORY])
+
+
+def _require_newest_served(machine: Machine) -> None:
+    """Raise errors.Failed unless the site on this machine has come from the newest copy."""
+    served = serving.served_copy(machine)
+    newest = max(serving.complete_copies(machine), default="")
+    if newest <= served:
+        return
+    if not served:
+        raise errors.Failed(
+            "this spare does not know from which copy the site was restored, so the copy "
+            f"{newest} may have mail that the site lacks",
+            remedy=f"if no user misses a message, add --ignore {ONLY_COPY}",
+        )
+    raise errors.Failed(
+        f"the site was restored from {served}, so only the copy {newest} has the later mail",
+        remedy=f"take that mail from it, in {copies.DIRECTORY}; then add --ignore {ONLY_COPY}",
+    )
 
 
 def take_over(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:

@@ -110,6 +110,26 @@ def require_fresh(machine: Machine, addresses: list[str], system: str, used: int
         )
 
 
+def require_own_copies(machine: Machine, view: View, host: Node) -> None:
+    """Raise errors.Failed if a machine has copies that this pair's key has not sent."""
+    public_key = local(machine).read(f"{sending.keys_directory(machine, view)}/key.pub") or ""
+    host.call(_require_own_copies, key=" ".join(public_key.split()[:2]))
+
+
+@remote("spare.require_own_copies")
+def _require_own_copies(machine: Machine, key: str) -> None:
+    """A pair that was built again has the old address, and its copies would displace the old."""
+    pair = receiving.read_pair(machine)
+    if pair is None or pair.is_released or not serving.complete_copies(machine):
+        return
+    if not key or not receiving.is_authorized(machine, key):
+        raise errors.Failed(
+            f"this machine has the copies of an earlier pair at {pair.addresses[0]}, which may "
+            "hold the only mail",
+            remedy="take the mail from them; then run 'mailha spare --undo --ignore only-copy' there",
+        )
+
+
 def warnings(machine: Machine) -> Iterator[str]:
     """Yield what will not work on a spare of this site. Raises errors.Failed."""
     listed = layout.read_site_list(machine).to_json()

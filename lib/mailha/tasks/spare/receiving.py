@@ -68,11 +68,13 @@ class PairRecord:
 
     addresses: its floating addresses.
     caller, called: the address from which it last began a copy, and when.
+    is_released: True if it has sent LEAVE, and has begun no copy since.
     """
 
     addresses: list[str]
     caller: str = ""
     called: float | None = None
+    is_released: bool = False
 
 
 def read_pair(machine: Machine) -> PairRecord | None:
@@ -103,11 +105,10 @@ def authorize(machine: Machine, lines: list[str]) -> None:
     peers.authorize(machine, lambda line: line.startswith(f"{_KEY_OPTIONS} "), lines)
 
 
-def is_authorized(machine: Machine) -> bool:
-    """Return True until the pair has released this spare, which removes its key."""
-    return f"{_KEY_OPTIONS} " in machine.files.text(
-        peers.AUTHORIZED_KEYS, ignored=FileNotFoundError
-    )
+def is_authorized(machine: Machine, key: str = "") -> bool:
+    """Return True if root's authorized_keys has the line of a pair, or that of a certain key."""
+    text = machine.files.text(peers.AUTHORIZED_KEYS, ignored=FileNotFoundError)
+    return f"{_KEY_OPTIONS} {key}" in text
 
 
 def answer(machine: Machine, request: str, caller: str) -> SpareState:
@@ -117,10 +118,11 @@ def answer(machine: Machine, request: str, caller: str) -> SpareState:
         raise errors.Failed("this machine is no spare", remedy="run 'mailha spare HOST' again")
     if request == LEAVE:
         authorize(machine, [])
+        documents.write(machine, PAIR, replace(pair, is_released=True))
     elif request == STATE or is_serving(machine):
         pass
     elif request == BEGIN:
-        _begin(machine, replace(pair, caller=caller, called=machine.clock.wall()))
+        _begin(machine, PairRecord(pair.addresses, caller, machine.clock.wall()))
     elif request == FINISH:
         _finish(machine)
     elif request.startswith("rsync --server --daemon"):

@@ -169,6 +169,7 @@ def dns_changes(machine: Machine, lost: list[str], address: str) -> Iterator[tup
 def _name_of_mta(machine: Machine) -> str:
     """Return the name of Postfix or Exim, which read_mta() omits with a relay host."""
     for query in ("postconf -xh myhostname", "exim -n -bP primary_hostname"):
-        if name := local(machine).attempt(query.split()).stdout.strip():
-            return name
+        result = local(machine).attempt(query.split())
+        if result.code == 0 and result.stdout.strip():
+            return result.stdout.strip()
     return ""

@@ -25,7 +25,8 @@ class State(enum.Flag):
 
 def read(machine: Machine) -> State:
     """Return the state of this machine. Raises errors.Failed."""
-    if receiving.read_pair(machine) is None:
+    pair = receiving.read_pair(machine)
+    if pair is None:
         return State.NO_SPARE
     if machine.files.exists(contents.FILE):
         has_own_spare = spare.read(roles.read_view(machine).situation.cib) is not None
@@ -34,4 +35,4 @@ def read(machine: Machine) -> State:
         return State.SERVING
     if receiving.is_serving(machine):
         return State.TAKING_OVER
-    return State.RECEIVING if receiving.is_authorized(machine) else State.RELEASED
+    return State.RELEASED if pair.is_released else State.RECEIVING
