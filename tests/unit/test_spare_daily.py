@@ -17,13 +17,14 @@ from fake_pair import FakePair
 from mailha.common import errors
 from mailha.flow.clients import SmtpRefused
 from mailha.node.commands import ChildResult, ChildTimedOut
+from mailha.products.mail_store import OpenedFolders
 from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE, Contents, SiteUnit
 from mailha.site import units as site_units
 from mailha.site.packages import BASE, MACHINE, SITE, Package
 from mailha.site.units import InventoryUnit
 from mailha.tasks import description
 from mailha.tasks.description import Description
-from mailha.tasks.restore import isolation, on_machine, record, services, trial
+from mailha.tasks.restore import isolation, on_machine, record, repair, services, trial
 from mailha.tasks.restore.record import RestoreRecord
 from mailha.tasks.spare import proof
 
@@ -341,3 +342,27 @@ def test_last_line_of_the_restore_is_not_taken_for_its_error(monkeypatch, code, 
     with pytest.raises(errors.Failed) as caught:
         proof.restore("copy", [])
     assert str(caught.value) == reason
+
+
+def open_folders(machine, monkeypatch, opened, indexes=("/mail/anna",), ignored=()):
+    """Return the remark of the restore test. opened: the number of folders of each store."""
+    stores = [mock.Mock(**{"open.return_value": OpenedFolders(number, [])}) for number in opened]
+    monkeypatch.setattr(repair, "_stores", lambda *arguments: stores)
+    monkeypatch.setattr(repair.counters, "directories_in", lambda saved: iter(indexes))
+    return trial.check_folders(machine, backup(ignored, changed=["/var/log"]))
+
+
+def test_restore_test_fails_if_the_server_opens_no_folder(machine, monkeypatch):
+    with pytest.raises(errors.Failed, match="has opened no folder.*--ignore folders"):
+        open_folders(machine, monkeypatch, [0])
+    remarks = open_folders(machine, monkeypatch, [0], ignored=["folders"])
+    assert remarks == ["warning: no folder was opened"]
+
+
+def test_site_without_indexes_is_no_failure_and_no_full_success(machine, monkeypatch):
+    assert open_folders(machine, monkeypatch, [0], []) == ["warning: no folder was opened"]
+
+
+def test_unused_instance_and_server_without_tools_pass(machine, monkeypatch):
+    assert open_folders(machine, monkeypatch, [0, 3]) == ["the mail server has opened 3 folders"]
+    assert open_folders(machine, monkeypatch, []) == []

@@ -59,14 +59,14 @@ def repair(machine: Machine, saved: ExtractedBackup) -> str:
     return "\n".join(f"warning: {errors.printable(problem)}" for problem in problems)
 
 
-def open_folders(machine: Machine, saved: ExtractedBackup) -> int:
+def open_folders(machine: Machine, saved: ExtractedBackup) -> int | None:
     """Open the changed folders, and a sample of the others. Return how many have opened.
 
-    Raises errors.Failed if one is damaged.
+    Return None for a mail server without such tools. Raises errors.Failed if one is damaged.
     """
     stores = _stores(machine, saved)
     if not stores:
-        return 0
+        return None
     chosen = _changed(saved)
     others = sorted(_real(counters.directories_in(saved)) - chosen)
     chosen.update(random.sample(others, min(SAMPLE_SIZE, len(others))))

@@ -22,12 +22,15 @@ from mailha.pair.node import local
 from mailha.products.postfix import instances, postqueue
 from mailha.services.contents import JOBS
 from mailha.site import lost_addresses, watch_settings
-from mailha.tasks.restore import repair, services
+from mailha.tasks.restore import counters, repair, services
 from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.record import Restore
 
 DELIVERY = "delivery"
 """The name for --ignore if a message cannot arrive without the network."""
+
+FOLDERS = "folders"
+"""The name for --ignore if the mail server's tools cannot find the folders of its users."""
 
 LOGIN_TIMEOUT = 60.0
 """Seconds for which a server that listens may still be unable to open the mailbox."""
@@ -57,9 +60,25 @@ def run(restore: Restore, saved: ExtractedBackup) -> str:
             remarks.append("warning: no test message was sent")
         else:
             remarks.append(deliver(machine, client, address, settings.test_mailbox))
-    if number := repair.open_folders(machine, saved):
-        remarks.append(f"the mail server has opened {number} folders")
+    remarks += check_folders(machine, saved)
     return "\n".join([*remarks, *services.require_running(machine, saved, [JOBS])])
+
+
+def check_folders(machine: Machine, saved: ExtractedBackup) -> list[str]:
+    """Have the mail server open a sample of the folders, and return the remarks."""
+    number = repair.open_folders(machine, saved)
+    if number is None:
+        return []
+    if number > 0:
+        return [f"the mail server has opened {number} folders"]
+    has_indexes = any(counters.directories_in(saved))
+    if has_indexes and FOLDERS not in saved.ignored:
+        raise errors.Failed(
+            "the copy has folders, but the mail server has opened no folder",
+            remedy="see its log on the spare. With Dovecot, \"doveadm user '*'\" must list the "
+            f"users on the pair; if it cannot, use --ignore {FOLDERS}",
+        )
+    return ["warning: no folder was opened"]
 
 
 def log_in(machine: Machine, address: str, user: str, password: str) -> ImapClient:
