@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two sites whose mail is more than its files: it needs an index. Each has USERS and "probe"."""
+"""Sites whose mail is in files that change in place. Each has USERS and "probe"."""
 
 from __future__ import annotations
 
@@ -43,6 +43,18 @@ for user in sys.argv[1:]:
 END
 """
 """Postfix and Cyrus. Its archive is sites.FOR_CYRUS."""
+
+MBOX = rf"""
+{_ANSWERS}
+{INSTALL} postfix dovecot-imapd
+{_POSTFIX}
+cat >/etc/dovecot/local.conf <<'END'
+mbox_write_locks = dotlock fcntl
+disable_plaintext_auth = no
+END
+systemctl restart dovecot postfix@-
+"""
+"""Postfix and Dovecot with Debian 12's mbox in /var/mail and ~/mail. Its archive is FOR_TOWN."""
 
 FOR_WEBMAIL = Recipe(
     "webmail",

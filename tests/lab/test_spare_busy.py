@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The spare of a site whose users work during each copy, with Cyrus and with mdbox and SQLite.
+"""The spare of a site whose users work during each copy, with Cyrus, mbox, and mdbox and SQLite.
 
 LAB_COPIES sets the number of copies of each site.
 """
@@ -20,7 +20,7 @@ from busy_users import LAST_LINE, Office
 from journeys import succeed
 from mailserver import busy_sites
 from mailserver.busy_sites import CONTACTS, DOMAIN, USERS
-from mailserver.sites import FOR_CYRUS, PASSWORD
+from mailserver.sites import FOR_CYRUS, FOR_TOWN, PASSWORD
 from second_site import MOVE_TO_SECOND_SITE, NODES, SPARE, finished_copies, join_and_run
 from twonode.layer import Recipe
 from waiting import wait_for
@@ -50,6 +50,7 @@ class Site(NamedTuple):
 
 
 CYRUS = Site(FOR_CYRUS, busy_sites.CYRUS, "cyrus expire -E 1 -X 0 -D 0")
+MBOX = Site(FOR_TOWN, busy_sites.MBOX, "")
 MDBOX = Site(
     busy_sites.FOR_WEBMAIL,
     busy_sites.WEBMAIL,
@@ -62,6 +63,7 @@ MDBOX = Site(
     scope="module",
     params=[
         pytest.param(CYRUS, id="cyrus", marks=pytest.mark.release),
+        pytest.param(MBOX, id="mbox", marks=pytest.mark.weekly),
         pytest.param(MDBOX, id="mdbox", marks=pytest.mark.weekly),
     ],
 )

@@ -189,7 +189,11 @@ def test_mbox_that_is_too_large_for_a_snapshot_is_copied(copy, at_rest, monkeypa
     fill(copy.mail, {INBOX: OLD + message("stays"), ARCHIVE: message("first"), OTHER: ""})
     at_rest()
     monkeypatch.setattr(snapshot, "MAX_SIZE", 1)
-    described = copy.send(changes=[delivering(copy)], dumps=[delivering(copy)], snapshot=[moving(copy, INBOX, ARCHIVE)])
+    described = copy.send(
+        changes=[delivering(copy)],
+        dumps=[delivering(copy)],
+        snapshot=[moving(copy, INBOX, ARCHIVE)],
+    )
     assert tree(copy.mirror) == tree(copy.mail) and not described.unsettled
 
 
