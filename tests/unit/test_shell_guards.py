@@ -69,6 +69,11 @@ def test_disk_that_cannot_be_mounted_is_not_listed_as_empty(sh):
     assert sh.run(disk.LIST_FILES, "disk", "top", "mark") != 0 and not sh.out
 
 
+def test_disk_that_cannot_be_read_is_not_listed_as_empty(sh):
+    sh.program("find", "exit 1")
+    assert sh.run(disk.LIST_FILES, "disk", "top", "mark") != 0
+
+
 def test_disk_with_recovered_files_is_not_listed_as_empty(sh):
     sh.write("top/lost+found/#12")
     sh.run(disk.LIST_FILES, "disk", "top", "mark")

@@ -55,9 +55,10 @@ def listed(machine: Machine) -> set[str]:
     if not machine.files.exists(UNIT_FILE):
         return set()
     addresses: set[str] = set()
-    for family in ("-4", "-6"):  # ip fails if the table is missing
-        routes = local(machine).attempt(["ip", family, "route", "show", "table", str(TABLE)])
-        addresses.update(row.split()[1] for row in routes.stdout.splitlines())
+    for family in ("-4", "-6"):
+        command = ["ip", family, "route", "show", "table", str(TABLE)]
+        routes = local(machine).run(command, accept=(0, 2))  # 2 if the table is missing
+        addresses.update(row.split()[1] for row in routes.splitlines())
     return addresses
 
 

@@ -173,7 +173,7 @@ def _is_older(machine: Machine, version: str, other: str) -> bool:
 
 def _behind(machine: Machine, minimum: dict[str, str], options: list[str]) -> dict[str, list[str]]:
     behind = {}
-    policy = os.fsdecode(_run(machine, "apt-cache", *options, "policy", *minimum).stdout)
+    policy = _output(machine, "apt-cache", *options, "policy", *minimum)
     for name, text in re.findall(r"(?m)^(\S+):\n((?: .*\n)*)", policy):
         candidate = re.search(r"Candidate: (\d\S*)", text)
         if name in minimum and candidate and _is_older(machine, candidate[1], minimum[name]):

@@ -14,8 +14,9 @@ from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import closure, orders
 from mailha.cluster.devices import devices
 from mailha.common import errors
+from mailha.node.commands import describe_exit
 from mailha.pair.cluster import Cluster
-from mailha.pair.node import CommandFailed, Node, ProgramResult
+from mailha.pair.node import NO_SUCH_PROGRAM, CommandFailed, Node, ProgramResult
 from mailha.pair.paths import DIRECTORY
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
@@ -51,7 +52,8 @@ _OTHER_PACKAGE_NAMES = {
 
 def is_old_pacemaker(node: Node) -> bool:
     """Return True if Pacemaker is older than 2.1; False if it is not installed yet."""
-    version = re.search(r"(\d+)\.(\d+)", node.attempt(["crm_mon", "--version"]).stdout)
+    output = node.run(["crm_mon", "--version"], accept=(0, NO_SUCH_PROGRAM))
+    version = re.search(r"(\d+)\.(\d+)", output)
     return version is not None and (int(version[1]), int(version[2])) < (2, 1)
 
 
@@ -113,7 +115,11 @@ def require_harmless(node: Node, patch: Patch, allowed_resources: Collection[str
 def _has_ordering_loop(node: Node) -> bool:
     """Return True if Pacemaker could not order the actions of a failover in DRAFT."""
     result = _simulate(node, "--simulate", "--node-fail", Cluster(node).own_name())
-    return "invalid transition" in (result.stdout + result.stderr).lower()
+    has_loop = "invalid transition" in (result.stdout + result.stderr).lower()
+    was_killed = not 0 <= result.code < 128
+    if was_killed and not has_loop:
+        raise CommandFailed(f"on {node.name}: crm_simulate {describe_exit(result.code)}")
+    return has_loop
 
 
 def _affected_by_draft(node: Node) -> set[str]:

@@ -51,7 +51,9 @@ mkdir -p "$top"; mount -t ext4 -o ro,noload "$disk" "$top"
 trap 'umount "$top"; rmdir "$top"' EXIT
 [ ! -e "$top/$mark" ] || cat "$top/$mark"
 echo files:
-find "$top" -mindepth 1 -maxdepth 1 ! \( -name lost+found -empty \) -printf '%f\n' | head -n 5
+names=$(find "$top" -mindepth 1 -maxdepth 1 ! \( -name lost+found -empty \) -printf '%f\n' &&
+    echo .)
+printf %s "${names%.}" | head -n 5
 """
 """This is one script, so that the disk is unmounted even if the connection drops.
 
@@ -320,7 +322,7 @@ def describe_contents(host: Node, disk: str, setup_id: str, seconds: float = 0) 
     title = f"{kind} '{label}'" if label else kind
     listing = host.attempt(shell(LIST_FILES, disk, MOUNT_POINT, MOVED))
     if listing.code != 0:
-        return title  # it cannot be mounted as ext4, so it never counts as empty
+        return title  # it cannot be read as ext4, so it never counts as empty
     mark, _, names = listing.stdout.partition("files:\n")
     if mark.strip() not in ("", setup_id):
         return "mail from an earlier setup"

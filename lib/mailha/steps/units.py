@@ -126,8 +126,8 @@ def _targets_of(machine: Machine, names: Collection[str]) -> Iterator[str]:
 
 
 def _unit_file_state(node: Node, name: str) -> str:
-    """Return a state such as "enabled". systemctl's exit code only repeats it."""
-    return node.attempt(["systemctl", "is-enabled", name]).stdout.strip()
+    """Return a state such as "enabled". systemctl exits with 1 or 4 for the other states."""
+    return node.run(["systemctl", "is-enabled", name], accept=(0, 1, 4))
 
 
 def disable(node: Node, names: Collection[str]) -> list[str]:

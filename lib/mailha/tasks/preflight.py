@@ -50,7 +50,7 @@ def release_of(node: Node) -> str:
 
 def own_python(node: Node) -> str:
     """Return the Python of mailha's virtual environment, or "" if it uses the distribution's."""
-    python = node.attempt(shell(INTERPRETER)).stdout.strip().partition(" ")[0]
+    python = node.script(INTERPRETER).partition(" ")[0]
     return "" if libraries.is_system_python(python) else python
 
 

@@ -18,7 +18,7 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.flow import delivery
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
-from mailha.pair.node import local
+from mailha.pair.node import NO_SUCH_PROGRAM, local
 from mailha.products import programs
 from mailha.products.postfix import instances, postqueue
 from mailha.products.postfix.ownership import MAILDROP
@@ -45,7 +45,7 @@ def find(machine: Machine, cib: Cib, of_containers: Collection[str]) -> list[str
     tops = shared(cib)
     if not tops and machine.files.exists(MAIN_CF):
         command = ["postconf", "-c", f"{machine.root}/etc/postfix", "-h", "queue_directory"]
-        tops = local(machine).attempt(command).stdout.split()
+        tops = local(machine).run(command, accept=(0, NO_SUCH_PROGRAM)).split()
     found = list(of_containers)
     for top in tops:
         found += [f"{top}/{name}" for name in (*_SCHEDULED, HELD, MAILDROP)]

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any, Sequence
 
 from mailha.common import errors
+from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node, local
@@ -73,9 +74,11 @@ def test_syntax(machine: Machine) -> tuple[list[str], list[str]]:
                 unknown[title] = f"{title} cannot be tested without the mail disk: {error.reason}"
     if "mariadb.service" in names:
         # A start would report a removed setting only after InnoDB has converted its files.
-        output = local(machine).attempt(["runuser", "-u", "mysql", "--", *MARIADB_TEST]).stderr
-        if match := re.search(r"\[ERROR].* unknown (?:variable|option) '([\w-]+)", output):
+        result = local(machine).attempt(["runuser", "-u", "mysql", "--", *MARIADB_TEST])
+        if match := re.search(r"\[ERROR].* unknown (?:variable|option) '([\w-]+)", result.stderr):
             faults["MariaDB"] = f"MariaDB would not start: remove its setting {match[1]}"
+        elif result.code != 0:
+            unknown["MariaDB"] = f"MariaDB cannot be tested: mariadbd {describe_exit(result.code)}"
     return list(faults.values()), list(unknown.values())
 
 
@@ -104,7 +107,9 @@ def require_no_late_change(old: Node, new: Node, site: Site) -> None:
 
 def schema_warnings(old: Node, new: Node) -> list[str]:
     """Name the new scripts of dbconfig-common. They cannot run on a standby."""
-    before, after = (set(node.attempt(LIST_MIGRATIONS).stdout.split()) for node in (old, new))
+    # find exits with 1 on a node without dbconfig-common.
+    before = set(old.run(LIST_MIGRATIONS, accept=(0, 1)).split())
+    after = set(new.run(LIST_MIGRATIONS, accept=(0, 1)).split())
     return [
         f"{path} changes a schema; if the site uses that database, apply it after the switchover"
         for path in sorted(after - before)

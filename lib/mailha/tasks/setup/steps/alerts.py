@@ -98,7 +98,7 @@ def is_local_domain(node: Node, domain: str) -> bool:
         if node.has_program(exim):
             # The expansion fails if the configuration has no list with this name.
             condition = "${if match_domain{" + domain + "}{+local_domains}}"
-            return node.attempt([exim, "-be", condition]).stdout.strip() == "true"
+            return node.run([exim, "-be", condition]) == "true"
     return False
 
 

@@ -61,8 +61,9 @@ def size(
         return 0
     options = [f"--exclude={path}" for path in kept if path.startswith("/")]
     du = ["du", "--total", "--summarize", "--block-size=1M", *options, "--", *directories]
-    # du fails if a file vanishes, but still prints the total.
-    output = node.attempt(["timeout", f"{timeout:.0f}", *du], timeout=timeout + 60).stdout
+    # du exits with 1 if a file vanishes, but still prints the total. 124 is the timeout.
+    command = ["timeout", f"{timeout:.0f}", *du]
+    output = node.run(command, timeout=timeout + 60, accept=(0, 1, 124))
     total = re.search(r"(?m)^(\d+)\ttotal$", output)
     return int(total[1]) if total else UNKNOWN_SIZE
 
@@ -366,5 +367,6 @@ def unmount(site: Site, node: Node) -> None:
 def _is_mounted(node: Node, volume: Volume) -> bool:
     if not node.succeeds(["mountpoint", "-q", volume.place]):
         return False
-    device = node.attempt(["mountpoint", "-x", volume.device])  # fails if the device is missing
-    return device.stdout.strip() == node.run(["mountpoint", "-d", volume.place])
+    # mountpoint exits with 1 or 32 if the device is missing.
+    device = node.run(["mountpoint", "-x", volume.device], accept=(0, 1, 32))
+    return device == node.run(["mountpoint", "-d", volume.place])
