@@ -5,12 +5,17 @@ import itertools
 import os
 
 import pytest
+import test_spare_busy_site
 from test_restore import fill, tree
-from test_spare_busy_site import at_rest, copy  # noqa: F401
 
 from mailha.tasks.spare import mboxes, snapshot
 
-INBOX, ARCHIVE, TRASH = "spool/anna", "home/anna/mail/Archive", "home/anna/mail/old/Trash"
+copy = test_spare_busy_site.copy
+at_rest = test_spare_busy_site.at_rest
+
+INBOX = "spool/anna"
+ARCHIVE = "home/anna/mail/Archive"
+TRASH = "home/anna/mail/old/Trash"
 OTHER = "spool/bert"
 
 
