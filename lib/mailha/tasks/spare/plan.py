@@ -126,7 +126,7 @@ def _require_own_copies(machine: Machine, key: str) -> None:
         raise errors.Failed(
             f"this machine has the copies of an earlier pair at {pair.addresses[0]}, which may "
             "hold the only mail",
-            remedy="take the mail from them; then run 'mailha spare --undo --ignore only-copy' there",
+            remedy="save that mail; then run 'mailha spare --undo --ignore only-copy' on the spare",
         )
 
 
