@@ -146,6 +146,19 @@ def test_message_that_moved_during_the_copy_is_not_lost(store):
 
 
 @pytest.mark.weekly
+@stores("mbox")
+def test_mbox_files_that_are_newer_than_their_indexes_have_each_message(store):
+    add(store, "filed", "stays")
+    add(store, "old", folder="Filed")
+    store.sh("save")
+    imap(store, "SELECT INBOX", "UID MOVE 1 Filed")
+    store.sh("rsync -aRI --exclude='dovecot*' /mail /backup")
+    store.restore("fresh")
+    assert repair(store) == "" and int(open_folders(store)) >= 2
+    assert imap(store) == {"INBOX": ["stays"], "Filed": ["filed", "old"]}
+
+
+@pytest.mark.weekly
 @pytest.mark.parametrize("store", ["mdbox"], indirect=True)
 def test_purge_spares_a_renamed_folder_of_a_user_who_has_no_inbox(store):
     store.sh("""doveadm mailbox create -u anna Projects
