@@ -33,8 +33,8 @@ class DumpFailed(errors.Failed):
 
 def dump(
     machine: Machine, database: DatabaseDump, run: DumpRunner, outcome: str, remedy: str
-) -> None:
-    """Write the dump, or leave no file and raise errors.Failed, such as DumpFailed.
+) -> bytes:
+    """Write the dump, and return the program's output. Or leave no file and raise errors.Failed.
 
     outcome: what a failure means for the task, such as "no backup was made".
     remedy: what to do if the database's program fails.
@@ -67,3 +67,4 @@ def dump(
     except BaseException:
         machine.files.remove(database.file)
         raise
+    return result.stdout

@@ -19,7 +19,7 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products.catalog import of_resource
 from mailha.products.database_servers import PACEMAKER
-from mailha.products.dumps import DUMPS, client_command, kind_of
+from mailha.products.dumps import DUMPS, client_command, kind_of, sqlite
 from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
@@ -33,6 +33,8 @@ UNIT = "mailha-backup"
 
 DIRECTORY = "/var/backups/mailha/dumps"
 """The dumps are on the node's local disk, so that they take no space on the mail disk."""
+
+SQLITE_COPIES = f"{DIRECTORY}/{sqlite.NAME}.tar"
 
 RESTORE_BAN = "mailha-restore"
 """The constraint that keeps the services stopped during a restore. It does not expire."""
@@ -242,6 +244,18 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
                                 client_command(machine, dump, "dump", name, others))
                    for name in names]
     return result
+
+
+def sqlite_dump(machine: Machine, saved: Sequence[str], omitted: Sequence[str]) -> DatabaseDump:
+    """Return the dump of the SQLite databases in the saved paths, apart from those omitted."""
+    tops = [machine.root + path for path in saved if path != DIRECTORY]
+    skipped = [machine.root + os.path.normpath(path) for path in omitted]
+    for path in saved:      # no restore uses what another one has set aside
+        names = machine.files.names(path) if os.path.isdir(machine.root + path) else []
+        skipped += [f"{machine.root}{path}/{name}" for name in names if name.startswith(OF_RESTORE)]
+        if os.path.basename(path).startswith(OF_RESTORE):
+            skipped.append(machine.root + path)
+    return DatabaseDump(sqlite.NAME, SQLITE_COPIES, sqlite.command(tops, skipped))
 
 
 def without(dumps: Sequence[DatabaseDump], names: Collection[str], warn: Callable[[str], None]

@@ -3,13 +3,20 @@
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import os
+import shutil
+import stat
+import tarfile
+from typing import IO, Callable
 
 from mailha.common import errors
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed
-from mailha.products.dumps import kind_of, load_variables
+from mailha.products.dumps import kind_of, load_variables, sqlite
 from mailha.site.places import is_within
+from mailha.sync import safe_paths
 from mailha.tasks.restore.extracted import OF_DISK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore
 
@@ -27,6 +34,46 @@ def load(restore: Restore, saved: ExtractedBackup, name: str) -> str:
             remedy=f"fix that; or restore with --ignore {name}, and load the dump yourself",
         ) from None
     return "\n".join(line for line in output.splitlines() if line.startswith("warning: "))
+
+
+def load_sqlite(
+    saved: ExtractedBackup, top: str, copy: str, is_restored: Callable[[str], bool] = bool
+) -> None:
+    """Give the SQLite databases that were in use the content of their intact copies.
+
+    top: a directory of the site, or "" for all.
+    copy: the directory that has just got the files of `top` from the backup.
+    is_restored: says whether the file at a path has come from the backup.
+    """
+    if not saved.sqlite_copies:
+        return
+    with tarfile.open(saved.sqlite_copies, "r:") as archive:
+        for member in archive:
+            path = f"/{member.name}"
+            content = archive.extractfile(member)
+            if not content or not path.startswith(f"{top}/") or not is_restored(path):
+                continue
+            try:
+                with safe_paths.parent(copy, path.removeprefix(top)) as (directory, name):
+                    _overwrite_database(directory, name, content)
+            except OSError as error:
+                # The database was deleted or moved during the backup, or excluded from it.
+                if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+                    problem = f"cannot restore {errors.printable(path)}: {error.strerror}"
+                    raise errors.Failed(problem) from None
+
+
+def _overwrite_database(directory: int, name: str, content: IO[bytes]) -> None:
+    """The file keeps its owner, its mode and its ACL."""
+    if not stat.S_ISREG(os.lstat(name, dir_fd=directory).st_mode):
+        return
+    flags = os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW | os.O_NONBLOCK
+    with open(os.open(name, flags, dir_fd=directory), "wb") as file:
+        shutil.copyfileobj(content, file, 1 << 20)
+    side_files = {name + ending for ending in sqlite.SIDE_FILES}
+    for side_file in side_files.intersection(os.listdir(directory)):
+        with contextlib.suppress(IsADirectoryError):
+            os.unlink(side_file, dir_fd=directory)
 
 
 def as_owner(restore: Restore, saved: ExtractedBackup, name: str, action: str) -> list[str]:

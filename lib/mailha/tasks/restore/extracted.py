@@ -20,7 +20,7 @@ from mailha.node import parents
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.catalog import PRODUCTS, mail_servers
-from mailha.products.dumps import kind_of
+from mailha.products.dumps import kind_of, sqlite
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
@@ -179,6 +179,13 @@ class ExtractedBackup:
                     )
                     self.refuse(top, problem, f"{AGAIN} (tar needs --numeric-owner)", "keep that")
 
+    @property
+    def sqlite_copies(self) -> str:
+        """The archive with the copies of the SQLite databases; "" if their files are used."""
+        if not self.facts.sqlite or sqlite.NAME in self.ignored:
+            return ""
+        return self.directory + layout.SQLITE_COPIES
+
     def dump_file(self, name: str) -> str:
         """Return the path of a database's dump."""
         kind = kind_of(name)
@@ -201,6 +208,10 @@ class ExtractedBackup:
                     self.refuse(name, f"the backup has no dump of {name}", other, override)
             elif description.digest(file) != digest if digest else not _is_complete(name, file):
                 self.refuse(name, f"{file} is damaged", f"{AGAIN}, or {other}", override)
+        if file := self.sqlite_copies:
+            if not os.path.isfile(file) or description.digest(file) != self.facts.sqlite:
+                problem = f"{file} is missing or damaged"
+                self.refuse(sqlite.NAME, problem, f"{AGAIN}, or {other}", override)
         if self.facts.is_stopped:
             return []
         return [name for name in dumps if name not in self.ignored]

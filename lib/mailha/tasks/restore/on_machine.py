@@ -29,6 +29,7 @@ from mailha.sync.account_files import administrators
 from mailha.tasks import preflight
 from mailha.tasks.restore import (
     address,
+    databases,
     earlier,
     isolation,
     places,
@@ -213,6 +214,7 @@ class MachineRestore(Restore):
             owners.append(f"--{kind}map={','.join(pairs)}")
         failures = skeleton.create(machine, saved.closed_parents())
         copied = configuration.copy_from_backup(machine, saved.directory, site, owners)
+        databases.load_sqlite(saved, "", machine.root, set(copied).__contains__)
         if previous := self.record.earlier:
             earlier.discard_files(self, previous, saved, copied)
         # To setup, that directory would mean that this machine has been a standby.

@@ -168,9 +168,10 @@ def _copy(restore: Restore, saved: ExtractedBackup) -> None:
             reply = restore.node.attempt(
                 command, stdin="\0".join(patterns), timeout=COPY_TIMEOUT, watched="the copy"
             )
-        if reply.code:
-            cause = errors.one_line(reply.stderr.partition("\n")[0])
-            raise errors.Failed(f"cannot copy {saved.directory}{place.saved}: {cause}")
+            if reply.code:
+                cause = errors.one_line(reply.stderr.partition("\n")[0])
+                raise errors.Failed(f"cannot copy {saved.directory}{place.saved}: {cause}")
+            databases.load_sqlite(saved, place.saved, f"{work}/{number}")
 
 
 def _move_in(restore: Restore, saved: ExtractedBackup) -> None:
