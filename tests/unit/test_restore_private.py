@@ -54,10 +54,10 @@ def test_umask_of_the_extraction_locks_no_service_out(saved, tmp_path):  # noqa:
     assert closed_after_restore(saved, tmp_path / "fresh") == {}
 
 
-def test_extracted_backup_that_all_users_can_enter_is_noticed(saved, public):  # noqa: F811
+def test_extracted_backup_that_all_users_can_enter_is_closed(saved, public):  # noqa: F811
     top = shutil.copytree(saved, public / "restore")
     assert ExtractedBackup(str(top)).is_readable_by_all
-    top.chmod(0o700)
+    assert not ExtractedBackup(str(top)).close_to_others()
     assert not ExtractedBackup(str(top)).is_readable_by_all
 
 

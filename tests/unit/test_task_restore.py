@@ -103,6 +103,16 @@ def test_purge_job_does_not_run_before_the_repair(monkeypatch):
     assert seen == [("restored", False)] and pair.cluster.places(jobs)
 
 
+def test_extracted_backup_is_closed_to_other_users_before_the_copy(monkeypatch):
+    def readable(**members):
+        members.update(is_readable_by_all=True, close_to_others=lambda: seen.append(served(pair)))
+        return SimpleNamespace(**members)
+
+    pair, seen = with_data(), []
+    monkeypatch.setattr("fake_pair.restore.SimpleNamespace", readable)
+    assert pair.run(RESTORE).code == 0 and seen == ["previous"]
+
+
 def test_failed_repair_does_not_undo_the_restore(monkeypatch):
     def fail(machine, saved):
         raise errors.Failed("Dovecot does not answer")

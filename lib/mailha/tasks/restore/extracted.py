@@ -134,6 +134,14 @@ class ExtractedBackup:
         """True if all users can enter it. tar creates parents such as root/ with mode 0755."""
         return parents.is_reachable(f"{self.directory}/etc")
 
+    def close_to_others(self) -> str:
+        """Admit only the owner and the group. Return a warning if that fails."""
+        try:
+            os.chmod(self.directory, stat.S_IMODE(os.stat(self.directory).st_mode) & ~stat.S_IRWXO)
+        except OSError as error:  # a read-only disk must not prevent the restore
+            return f"warning: cannot close {self.directory}: {error.strerror}; unmount it soon"
+        return ""
+
     def closed_parents(self) -> list[Any]:
         """Return Description.parents. For a backup of 1.2, only the extracted files can tell."""
         # Where the backup lacks a parent, the umask has decided. That may have closed all of them.
