@@ -180,6 +180,25 @@ def test_commands_of_the_manual_succeed_while_files_change(lab, node, traffic, b
                  timeout=LONG_TIMEOUT)
 
 
+def test_backup_that_all_users_could_read_is_refused(lab, node):
+    lab.copy_in(node, "/root/printing", b'#!/bin/sh\ntar -c "$@" | gzip\n', 0o700)
+    for command in ("tar -cf - >$file", "tar -cf - | gzip | tee $file", "/root/printing >>$file"):
+        script = f"umask 022; file=/var/tmp/mail; (mailha backup -- {command}) 2>&1 >/dev/null; :"
+        refusal = sh(lab, node, f"rm -f /var/tmp/mail; {script}")
+        assert "all users can read the target /var/tmp/mail," in refusal
+        assert not sh(lab, node, "tar -tf /var/tmp/mail || true")
+        assert "[backup-failed]" in task(lab, node, "status").stdout
+        sh(lab, node, refusal.split("'")[1] + f"; : >/var/tmp/mail; {script}")
+        sh(lab, node, "tar -xOf /var/tmp/mail etc/dovecot/users; rm /var/tmp/mail")
+
+
+def test_copy_without_leading_directories_is_refused(lab, node):
+    result = task(lab, node, "backup", "--", "sh", "-c", 'rsync -a "$@" /var/tmp/copy/', "sh")
+    assert result.returncode == 125 and not succeeds(lab, node, "test -e /var/tmp/copy")
+    sh(lab, node, result.stderr.rpartition(": ")[2].strip() + " || [ $? = 24 ]")
+    sh(lab, node, "mailha restore --dry-run /var/tmp/copy; rm -r /var/tmp/copy")
+
+
 def test_cp_succeeds_with_stop_while_mail_arrives(lab, node, traffic):
     sh(lab, node, "mkdir -m 700 /mnt/copy")
     assert backup(lab, node, "--stop -- cp -a --parents -t /mnt/copy").returncode == 0

@@ -8,7 +8,6 @@ import fcntl
 import json
 import os
 import shlex
-import subprocess
 import tempfile
 from pathlib import Path
 
@@ -52,7 +51,7 @@ def warning(command):
     "restic -r /srv/b backup", "restic backup --repo=local:/srv/b",
     "env RESTIC_REPOSITORY=/srv/b restic backup", "borg create /srv/b::{now:%H:%M}",
     "env BORG_REPO=/srv/b borg create ::x", "zip -r /srv/b.zip", "cp -a -t /srv/b",
-    """sh -c 'rsync -a "$@" /srv/b' -""", """sh -c 'tar -c "$@" 2>/dev/null >$PLACE/b' -""",
+    """sh -c 'rsync -aR "$@" /srv/b' -""", """sh -c 'tar -c "$@" 2>/dev/null >$PLACE/b' -""",
     """bash -ec 'cd /srv; tar -c "$@" | gzip >b-$(date +%F).tgz' -"""])
 def test_backup_onto_the_mail_disk_is_reported(command):
     assert warning(command).startswith("the target /srv/b") and "mail disk" in warning(command)
@@ -98,48 +97,12 @@ def test_file_that_a_script_writes_is_reported_once_unless_it_is_a_log(tmp_path,
     assert len(warnings) == count
 
 
-@pytest.mark.parametrize("script, option", [
-    ('rsync -a "$@" vault:/b', "-R"), ('rsync -a --rsh=R "$@" /b', "-R"),
-    ('cp -a "$@" /b', "--parents"), ('rsync -aRH "$@" /b', ""), ('rsync --relative "$@" /b', ""),
-    ('cp -a --parents "$@" /b', ""), ('tar -cf /b "$@"; rsync -a /b vault:', "")])
-def test_copy_that_cannot_be_restored_is_reported(script, option):
-    assert warning(shlex.join(["sh", "-c", script, "-"])).rpartition("; add ")[2] == option
-
-
 @pytest.fixture
 def public():
     """A directory that all users can enter, unlike tmp_path."""
     with tempfile.TemporaryDirectory(dir="/tmp") as directory:
         os.chmod(directory, 0o755)
         yield Path(directory)
-
-
-@pytest.mark.parametrize("command", ["tar -cf {}", "sh -c 'tar -c \"$@\" | gzip >{}'"])
-def test_old_archive_that_all_users_can_read_is_reported(public, command):
-    archive = public / "b.tgz"
-    command = command.format(archive)
-    assert not warning(command)
-    archive.touch()
-    archive.chmod(0o640)
-    assert not warning(command)
-    archive.chmod(0o644)
-    public.chmod(0o750)
-    assert not warning(command)
-    public.chmod(0o755)
-    assert warning(command).startswith(f"all users can read the target {archive},")
-    subprocess.run(shlex.split(warning(command).split("'")[1]), check=True)
-    assert not warning(command)
-
-
-def test_readable_archive_of_a_script_is_reported_once(public):
-    machine, warnings = FakeMachine(), []
-    machine.processes.cgroup_of = lambda pid: "/system.slice/mailha-backup-7-0.scope"
-    machine.cgroups.processes = lambda scope: [os.getpid()] * 2
-    with open(public / "b", "wb", buffering=0) as file:
-        os.fchmod(file.fileno(), 0o644)
-        file.write(bytes(MIN_WRITTEN))
-        target_check("script", warnings, machine).check_process(1)
-    assert sum(f"can read the target {public}/b," in text for text in warnings) == 1
 
 
 @pytest.fixture
@@ -174,6 +137,7 @@ def test_archive_on_stdout_gets_no_text_and_its_file_is_checked(back_up, monkeyp
     readlink = os.readlink
     monkeypatch.setattr(os, "readlink",
                         lambda path: "/etc/b" if path == "/proc/self/fd/1" else readlink(path))
+    monkeypatch.setattr(os.path, "sameopenfile", lambda *descriptors: False)
     result = back_up(0, "-- tar -cf -")
     assert (result.code, result.out) == (0, "") and "the target /etc/b " in result.err
     assert not back_up(0).err
@@ -206,11 +170,11 @@ def test_changed_file_does_not_fail_a_backup_that_sets_its_umask(start, is_saved
 @pytest.fixture
 def really_back_up(pair, back_up, tmp_path, monkeypatch):  # noqa: F811
     """Runs a real program in tmp_path. Returns the exit code, and True if status has a failure."""
-    def run_here(backup, command, observe):
+    def run_here(backup, command, observe, stdout):
         here = Machine(str(tmp_path))
         backup._machine, backup._description.paths = here, [DIRECTORY[1:]]
         backup._check, backup._scope_command = lambda: None, lambda scope: ["env"]
-        backup.running = contextlib.nullcontext
+        backup.running, backup._plan = contextlib.nullcontext, backup._plan._replace(sqlite=None)
         (tmp_path / DIRECTORY[1:]).mkdir(parents=True)
         return REAL_RUN(backup, command)
 

@@ -127,6 +127,16 @@ def test_archive_is_not_readable_by_other_users(monkeypatch):
     assert site.pair.run("backup -- true").code == 0 and masks["true"] == 0o077
 
 
+@pytest.mark.parametrize(
+    "options, has_copies",
+    [("", True), ("--no-dump /srv/db", True), ("--no-dump sqlite", False), ("--stop --yes", False)],
+)
+def test_live_backup_has_copies_of_the_sqlite_databases(options, has_copies):
+    site = Site()
+    assert site.pair.run(f"backup {options} -- true").code == 0
+    assert ("sqlite.tar" in site.saved[0][0]) == has_copies
+
+
 def test_failed_dump_stops_no_service():
     site = Site()
     site.alice.children.answer(["prlimit", "--core=0"], code=2)

@@ -33,7 +33,7 @@ from mailha.node import mounts
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
-from mailha.site.backup import dumping, layout, needed
+from mailha.site.backup import dumping, layout, needed, programs
 from mailha.site.backup.layout import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
 from mailha.steps.transitions import SERVING_TIMEOUT
@@ -54,7 +54,8 @@ BAN_RENEWAL_INTERVAL = 30.0
 
 POLL_INTERVAL = 2.0
 
-OBSERVATIONS_PER_POLL = 20
+FIRST_PAUSE, LONGEST_PAUSE = 0.002, 0.1
+"""Seconds between two observations of a program. They grow, because most files are opened early."""
 
 KILL_AFTER = 3
 """Delay between SIGTERM and SIGKILL for the backup program, in seconds.
@@ -82,6 +83,7 @@ class BackupPlan(NamedTuple):
     ban: the name of the constraint that stops the services; "" if there is none.
     unit: the name of the cleanup service. Backups with different names may run at the same time.
     directory: where the dumps and the description are written.
+    sqlite: the dump of all SQLite databases, which only run() makes.
     """
 
     described: Description
@@ -92,6 +94,7 @@ class BackupPlan(NamedTuple):
     unit: str = UNIT
     directory: str = DIRECTORY
     site: Contents = Contents()
+    sqlite: DatabaseDump | None = None
 
     @property
     def node(self) -> str:
@@ -139,10 +142,12 @@ class Backup:
     """Runs a backup plan. Its methods raise errors.Failed and KeyboardInterrupt.
 
     was_read: True if the program of run() has opened the description; None if that is unknown.
+    damaged_databases: the files that SQLite rejects. The program saves them as they are.
     """
 
     def __init__(self, machine: Machine, planned: BackupPlan, say: Reporter) -> None:
         self.was_read: bool | None = None
+        self.damaged_databases: list[str] = []
         self._description = planned.described
         self._machine = machine
         self._plan = planned
@@ -153,19 +158,24 @@ class Backup:
         self._services_have_stopped = False
         self._is_interrupted = False
 
-    def run(self, command: Sequence[str], observe: Observer = lambda pid: None) -> int:
+    def run(
+        self,
+        command: Sequence[str],
+        observe: Observer = lambda pid: None,
+        stdout: int | None = None,
+    ) -> int:
         """Run the backup. Return the program's exit code, which is negative for a signal."""
         with self.running():
             self.dump_databases()
+            if self._plan.sqlite:
+                self._dump_sqlite(self._plan.sqlite)
             if self._plan.stopped:
                 self._stop_services()
             description.write(self._machine, self._description, self._plan.directory)
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
             with self._noting_reader():
-                # An archive holds all mail and all passwords.
-                return self._run_in_scope(
-                    [*command, *self._description.paths], observe, umask=0o077
-                )
+                argv = [*command, *self._description.paths]
+                return self._run_in_scope(argv, observe, umask=programs.UMASK, stdout=stdout)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -196,6 +206,18 @@ class Backup:
             self._description.dumps[database.name] = description.digest(
                 self._machine.root + database.file, self._check
             )
+
+    def _dump_sqlite(self, database: DatabaseDump) -> None:
+        self._say(f"{self._plan.node}: copy the SQLite databases")
+        remedy = (
+            "fix the cause, use --stop, or leave that file out with --no-dump PATH. For more "
+            f"space, make {os.path.dirname(DIRECTORY)} a symlink to a larger local disk"
+        )
+        output = dumping.dump(self._machine, database, self.capture, "no backup was made", remedy)
+        self.damaged_databases = os.fsdecode(output).split("\0")[:-1]
+        if self._machine.files.exists(database.file):
+            file = self._machine.root + database.file
+            self._description.sqlite = description.digest(file, self._check)
 
     def capture(
         self, command: Sequence[str], environment: Mapping[str, str], stdin: bytes = b""
@@ -388,10 +410,14 @@ class Backup:
             [*self._scope_command(scope), "--", *argv], pass_fds=self._descriptors, **options
         )
         self._children.append(child)
+        pause = FIRST_PAUSE
         while child.returncode is None:
-            for _ in range(OBSERVATIONS_PER_POLL):
+            waited = 0.0
+            while waited < POLL_INTERVAL:
+                waited += pause
+                pause = min(pause * 1.02, LONGEST_PAUSE)
                 try:
-                    child.wait(POLL_INTERVAL / OBSERVATIONS_PER_POLL)
+                    child.wait(pause)
                     break
                 except subprocess.TimeoutExpired:
                     self._observe(child, scope, observe)

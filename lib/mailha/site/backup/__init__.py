@@ -5,5 +5,6 @@ layout      the paths and databases to back up, and the resources to stop
 dumping     the size limit of a database's dump
 needed      whether the mail needs a database
 programs    the targets and exit codes of tar, restic and others
-target      warns of a backup onto the mail disk, or into itself
+exposure    which files get a backup, and whether all users can read them
+target      refuses a readable or useless backup; warns of one onto the mail disk
 """

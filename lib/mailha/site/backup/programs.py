@@ -22,9 +22,26 @@ _TARGET_OPTIONS = {"tar": ("-f", "--file"), "bsdtar": ("-f", "--file"),
 _OTHER_TARGET_OPTIONS = ("--repo", "--repository", "--target", "--dest", "--destination")
 _TARGET_VARIABLES = {"tar": "TAPE", "restic": "RESTIC_REPOSITORY", "borg": "BORG_REPO"}
 
+PATHS = "$@"
+"""Stands for the paths that mailha appends."""
+
+UMASK = 0o077
+"""The umask of the backup program. An archive holds all mail and all passwords."""
+
+_COPY_COMMANDS = {"rsync": "rsync -aHAXR --no-inc-recursive --numeric-ids",
+                  "cp": "cd / && cp -a --parents"}      # cp 9.1 fails in any other directory
+
+_COPY_OPTIONS = {
+    "rsync": {"a": "rog", "archive": "rog", "relative": "R", "recursive": "r", "owner": "o",
+              "group": "g"},
+    "cp": {"a": "rog", "archive": "rog", "parents": "R", "recursive": "r", "R": "r", "p": "og",
+           "preserve": "og", "target-directory": "t"}}
+"""The options that shape a copy, each with rsync's letters for what it does."""
+
 _TAR_LETTERS_WITH_VALUE = "bCfFgHIKLNTVX"
 
 _SHELLS = ("sh", "bash", "dash")
+_SCRIPT_OPTION = r"-[a-z]*c[a-z]*"
 _WRAPPERS = ("env", "exec", "nice", "ionice", "chrt", "nocache", "nohup", "timeout", "time",
              "flock", "chronic")
 
@@ -36,6 +53,7 @@ class BackupCommand:
     program: its name without the directory.
     directory: its working directory.
     stdout: the file to which a shell redirects its output, or "".
+    appends: True if that redirection is ">>".
     """
 
     program: str
@@ -43,6 +61,8 @@ class BackupCommand:
     environment: dict[str, str] = field(repr=False)
     directory: str
     stdout: str = ""
+    appends: bool = False
+    umask: int = UMASK
 
     def values(self, *options: str) -> list[str]:
         """Return the values of options, written as "-o X", "-oX", "--option X" or "--option=X"."""
@@ -73,14 +93,36 @@ class BackupCommand:
         return self.program in ("tar", "bsdtar") and set(self._locations()) <= {"-", "/dev/stdout"}
 
     @property
-    def missing_option(self) -> str:
-        """The option without which the program saves /var/vmail as vmail, or ""."""
-        if self.program == "rsync" and "$@" in self.arguments:
-            is_relative = any(re.match(r"-[a-zA-Z]*R|--relative$", word) for word in self.arguments)
-            return "" if is_relative else "-R"
-        if self.program == "cp" and ("$@" in self.arguments or self.values("-t")):
-            return "" if "--parents" in self.arguments else "--parents"
+    def copies_paths(self) -> bool:
+        """True if the program makes a copy of each of the backup's paths, and no archive."""
+        return self.program in _COPY_COMMANDS and PATHS in self.arguments
+
+    @property
+    def copy_fault(self) -> str:
+        """Why `mailha restore` could not use the copy; "" if it could, or if that is unknown."""
+        has_unknown_word = any(word.startswith("$") and word != PATHS
+                               for word in self.arguments[:-1])
+        if not self.copies_paths or has_unknown_word:
+            return ""
+        letters = _option_letters(self.program, self.arguments)
+        if self.arguments[-1] == PATHS and not (self.program == "cp" and "t" in letters):
+            return "would take the last of the site's paths for its target"
+        if "R" not in letters:
+            return "would drop the leading directories of the paths"
+        if not letters.issuperset("rog"):
+            return "would not copy all files with their owners"
         return ""
+
+    @property
+    def copy_remedy(self) -> str:
+        """The remedy for a bad copy. It repeats no other argument, because one may be a secret."""
+        operands = [word for word in self.arguments if word != PATHS and not word.startswith("-")]
+        names = [*self.targets(), *self._locations(), *operands[-1:]]
+        target = names[0] if names and "$" not in names[0] else "DIRECTORY"
+        script = f'{_COPY_COMMANDS[self.program]} "{PATHS}" {shlex.quote(target)}'
+        stop = "--stop " if self.program == "cp" else ""
+        command = f"mailha backup {stop}-- sh -c {shlex.quote(script)} sh"
+        return f"use this, with your other options: {command}"
 
     def targets(self) -> Iterator[str]:
         """Yield the absolute local paths to which the program writes the backup."""
@@ -98,7 +140,7 @@ class BackupCommand:
                     if not word.startswith("-") and word not in self.excluded]
         if self.program == "borg":
             locations += [word.rpartition("::")[0] for word in operands]
-        elif self.program in ("rsync", "cp") and "$@" in operands:
+        elif self.copies_paths and operands[-2:-1] == [PATHS]:
             locations.append(operands[-1])
         elif self.program not in _TARGET_OPTIONS:
             locations += [word for word in operands
@@ -136,7 +178,7 @@ def parse(command: Sequence[str], environment: Mapping[str, str], directory: str
     variables = {**environment, **_assignments(command[:start])}
     if program in _SHELLS:
         for option, script in zip(arguments, arguments[1:]):
-            if re.fullmatch(r"-[a-z]*c[a-z]*", option):
+            if re.fullmatch(_SCRIPT_OPTION, option):
                 return _parse_script(script, variables, directory)
     if program in ("tar", "bsdtar"):
         arguments = list(_separate_tar_options(arguments))
@@ -145,8 +187,24 @@ def parse(command: Sequence[str], environment: Mapping[str, str], directory: str
 
 def is_written_to_stdout(calls: Sequence[BackupCommand], stdout: str) -> bool:
     """Return True if a command prints the backup. stdout: the file that its output goes to."""
-    return bool(ARCHIVE.fullmatch(stdout)) or any(
-        call.prints_archive and not call.stdout for call in calls[-1:])
+    prints_archive = len(calls) == 1 and calls[0].prints_archive and not calls[0].stdout
+    return prints_archive or bool(ARCHIVE.fullmatch(stdout))
+
+
+def is_known(calls: Sequence[BackupCommand]) -> bool:
+    """Return True if a command is one call of a program that prints an archive only on request."""
+    return len(calls) == 1 and calls[0].program in (*_TARGET_OPTIONS, *_WARNING_CODES)
+
+
+def with_script_name(command: Sequence[str]) -> list[str]:
+    """Complete "sh -c SCRIPT". The shell would take the first path for $0, which "$@" lacks."""
+    if len(command) < 3:
+        return list(command)
+    shell, option, script = command[-3:]
+    is_script = os.path.basename(shell) in _SHELLS and re.fullmatch(_SCRIPT_OPTION, option)
+    if is_script and re.search(r"\$\{?[@*]", script) and not re.search(r"\$\{?0", script):
+        return [*command, "sh"]
+    return list(command)
 
 
 def has_saved(calls: Sequence[BackupCommand], code: int) -> bool:
@@ -154,7 +212,7 @@ def has_saved(calls: Sequence[BackupCommand], code: int) -> bool:
 
     With several calls or a redirection, the code may come from something other than the program.
     """
-    if len(calls) == 1 and not calls[0].stdout:
+    if len(calls) == 1 and (calls[0].appends or not calls[0].stdout):
         return code in (0, *_WARNING_CODES.get(calls[0].program, ()))
     return code == 0
 
@@ -172,6 +230,24 @@ def may_not_have_run(command: Sequence[str], calls: Sequence[BackupCommand], cod
     return code != 0 or (was_read is False and set(names).isdisjoint(_SHELLS))
 
 
+def _option_letters(program: str, arguments: Sequence[str]) -> set[str]:
+    """Return what the options of a copy leave turned on; see _COPY_OPTIONS."""
+    table = _COPY_OPTIONS[program]
+    letters: set[str] = set()
+    # A variable of a script may hold several options.
+    for word in " ".join(word for word in arguments if word.startswith("-")).split():
+        name = word.lstrip("-").partition("=")[0]
+        if word.startswith("--no-") and program == "rsync":
+            name = name.removeprefix("no-")
+            letters.difference_update(table.get(name, [name]))
+        elif word.startswith("--") and name:    # cp accepts an abbreviation
+            letters.update(*(table[option] for option in table if option.startswith(name)))
+        elif word.startswith("-"):              # a value may follow one of these letters
+            for letter in re.split(r"[eBfMT]" if program == "rsync" else r"(?<=[St])", name)[0]:
+                letters.update(table.get(letter, letter))
+    return letters
+
+
 def _assignments(words: Sequence[str]) -> dict[str, str]:
     return dict(word.split("=", 1) for word in words if "=" in word)
 
@@ -179,21 +255,28 @@ def _assignments(words: Sequence[str]) -> dict[str, str]:
 def _parse_script(script: str, variables: dict[str, str], directory: str) -> list[BackupCommand]:
     """Return the calls in a line of shell. Nothing is run, so $(...) stays unknown."""
     calls = []
+    umask = UMASK
     for raw_words in _simple_commands(re.sub(r"\$\([^()]*\)|`[^`]*`", "${...}", script)):
         words = [Template(word).safe_substitute(variables) for word in raw_words]
         stdout = ""
-        if ">" in words[1:-1]:
-            index = words.index(">", 1)
+        redirection = next((word for word in words[1:-1] if word in (">", ">>")), "")
+        if redirection:
+            index = words.index(redirection, 1)
             stdout = words[index + 1]
             del words[index:index + 2]
         if words[0] == "export" or all("=" in word for word in words):
             variables.update(_assignments(words))
         elif words[0] == "cd":
             directory = os.path.join(directory, words[-1])
+        elif re.fullmatch(r"umask [0-7]{1,4}", " ".join(words)):
+            umask = int(words[1], 8)
         if _is_setting(raw_words):
             continue
         for call in parse(words, variables, directory):
             call.stdout = call.stdout or stdout
+            call.appends = redirection == ">>"
+            if call.umask == UMASK:
+                call.umask = umask
             calls.append(call)
     return calls
 

@@ -1,27 +1,27 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Warn of a backup that is written to the mail disk, or into the paths that it saves.
+"""Refuse an archive that all users can read, and a copy that `mailha restore` cannot use.
 
-Such a backup contains all earlier ones, and grows until the disk is full. It is not refused,
-because it may be the site's only backup. The check is silent if the target is on another disk and
-the program is told to skip it.
+What the command line and the pipeline show is refused before the program starts. What only a
+running script shows ends the backup, and its archive is made private.
 
-Also warn of an archive that all users can read, and of a copy that `mailha restore` cannot use.
+A backup that is written to the mail disk, or into the paths that it saves, only gets a warning. It
+grows until the disk is full, but it can be restored, and may be the site's only backup. The check
+is silent if the target is on another disk and the program is told to skip it.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import re
 import shlex
-import stat
 from fnmatch import fnmatch
 from pathlib import Path
-from typing import Callable, Iterator, Sequence
+from typing import Callable, Sequence
 
 from mailha.common import errors
-from mailha.node import mounts, parents
+from mailha.node import mounts
 from mailha.node.machine import Machine
+from mailha.site.backup import exposure, programs
 from mailha.site.backup.layout import DIRECTORY, UNIT
 from mailha.site.backup.programs import BackupCommand
 
@@ -33,6 +33,8 @@ REMEDY = "write the backup to another machine, or to a disk that holds no saved 
 
 class TargetCheck:
     """Checks the targets of one backup, and gives each warning at most once.
+
+    Each check raises errors.Failed if the backup must not be made, or must not count.
 
     points: the mount points of the mail disks.
     paths: the paths that the backup saves.
@@ -48,51 +50,88 @@ class TargetCheck:
         self._calls = calls
         self._warn = warn
         self._has_warned = False
-        self._readable: set[str] = set()
+        self._written: set[str] = set()
+        self._pipeline: list[int] = []
 
     def check_command(self) -> None:
-        """Check the targets that the command names. Raises errors.Failed."""
+        """Check the targets that the command names."""
         for call in self._calls:
+            _require_usable_copy(call)
             for name in call.targets():
                 target = os.path.realpath(name)
                 # One of several calls may add a dump of its own, which the next call saves.
                 if len(self._calls) == 1 and mounts.is_at_or_below(target, self._dumps):
                     raise errors.Failed(f"the target {target} would be deleted with the dumps, so "
                                         "no backup was made", remedy=REMEDY)
-                self.check(target)
-            if option := call.missing_option:
-                self._warn(f"{call.program} drops the leading directories of the paths, so "
-                           f"'mailha restore' cannot use this backup; add {option}")
+                if not call.copies_paths:       # each file of a copy keeps its own mode
+                    _require_private(target)
+                    _require_private_creation(target, call.umask)
+                    self._written.add(target)
+                self._check_place(target)
+
+    def check_stdout(self, stdout: str) -> None:
+        """Check the file or the pipe to which the program will print the archive."""
+        targets = [stdout]
+        for pid, files in exposure.pipeline(stdout).items():
+            self._pipeline.append(pid)
+            for path in exposure.outlets(files):
+                head = exposure.read_head(path)
+                if not head or not exposure.is_text(head):      # text is a log
+                    targets.append(path)
+        for target in filter(os.path.isabs, targets):
+            _require_private(target, ", and put 'umask 077' before a command that creates it")
+            self._written.add(target)
+            self._check_place(target)
 
     def check_process(self, pid: int) -> None:
-        """Check the files that a program is writing. A script names its target in no argument."""
-        # A process may end or close a file at any time, and no error here may end the backup.
+        """Check what a running program does. A script names its target in no argument."""
+        for member in [*self._members(pid), *self._pipeline]:
+            for call in self._calls_of(member):
+                _require_usable_copy(call, "the backup was aborted")
+            for file in exposure.open_files(member):
+                if file.is_written and os.path.isabs(file.path):
+                    self._check_open_file(file)
+
+    def check_result(self) -> None:
+        """Check the files that the program has written, after it has ended."""
+        _close_exposed_archives(sorted(self._written))
+
+    def _members(self, pid: int) -> list[int]:
+        # A process may end at any time, and no error here may end the backup.
         with contextlib.suppress(OSError, errors.Failed):
             scope = self._machine.processes.cgroup_of(pid)
-            if UNIT not in scope:       # systemd-run has not entered the scope yet
-                return
-            for member in self._machine.cgroups.processes(scope):
-                for path in _written_files(member):
-                    self._check_place(path)
-                    # A dead server must not keep this process from aborting the backup.
-                    if mounts.is_local(self._table.find(path)):
-                        self._check_mode(path)
+            if UNIT in scope:       # otherwise systemd-run has not entered the scope yet
+                return list(self._machine.cgroups.processes(scope))
+        return []
 
-    def check(self, target: str) -> None:
-        """Check a path that has no symbolic link in it."""
-        self._check_place(target)
-        self._check_mode(target)
+    def _calls_of(self, pid: int) -> list[BackupCommand]:
+        """Return the call that a process really is, if it has got the paths."""
+        try:
+            words = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
+        except OSError:
+            return []
+        before, found, after = words.partition("\0".join(["", *self._paths, ""]))
+        if not found:
+            return []
+        program, *options = before.split("\0")
+        arguments = [*options, programs.PATHS, *after.split("\0")[:-1]]
+        return [BackupCommand(os.path.basename(program), arguments, {}, "")]
 
-    def _check_mode(self, target: str) -> None:
-        """The program's umask does not apply to a file that exists already."""
-        if target in self._readable:
+    def _check_open_file(self, file: exposure.OpenFile) -> None:
+        is_local = False
+        with contextlib.suppress(errors.Failed):
+            if file.position >= MIN_WRITTEN and not file.flags & os.O_APPEND:   # otherwise a log
+                self._check_place(file.path)
+            is_local = mounts.is_local(self._table.find(file.path))
+        if self._is_copy_of_saved_file(file.path):
             return
-        with contextlib.suppress(OSError):
-            mode = os.stat(target).st_mode
-            if stat.S_ISREG(mode) and mode & stat.S_IROTH and parents.is_reachable(target):
-                self._readable.add(target)
-                self._warn(f"all users can read the target {target}, with its mail and passwords; "
-                           f"run 'chmod go= {shlex.quote(target)}', also for older archives")
+        self._written.add(file.path)
+        if is_local:        # a dead server must not keep this process from aborting the backup
+            _close_exposed_archives([file.path])
+
+    def _is_copy_of_saved_file(self, path: str) -> bool:
+        """Return True for a path such as TARGET/etc/a.tgz, which is as readable as /etc/a.tgz."""
+        return any(f"{saved}/" in f"{path[1:]}/" for saved in self._paths)
 
     def _check_place(self, target: str) -> None:
         if self._has_warned or not os.path.isabs(target):
@@ -121,18 +160,44 @@ class TargetCheck:
         return True
 
 
-def _written_files(pid: int) -> Iterator[str]:
-    """Yield the large files that a process is writing. Raises OSError.
+def _require_usable_copy(call: BackupCommand, outcome: str = "no backup was made") -> None:
+    if fault := call.copy_fault:
+        raise errors.Failed(f"{call.program} {fault}, and 'mailha restore' could not use the copy, "
+                            f"so {outcome}", remedy=call.copy_remedy)
 
-    A file that is open for appending is a log. Only /proc is read, because a target may hang.
-    """
-    process = Path(f"/proc/{pid}")
-    for descriptor in os.listdir(process / "fd"):
-        try:
-            details = (process / "fdinfo" / descriptor).read_bytes()
-        except FileNotFoundError:
-            continue        # the program opens and closes each message
-        state = re.match(rb"pos:\s*(\d+)\s+flags:\s*(\d+)", details)
-        if state and int(state[1]) >= MIN_WRITTEN \
-                and int(state[2], 8) & (os.O_ACCMODE | os.O_APPEND) in (os.O_WRONLY, os.O_RDWR):
-            yield os.readlink(process / "fd" / descriptor)
+
+def _require_private(target: str, for_new_file: str = "") -> None:
+    """The program's umask does not apply to a file that exists already."""
+    if exposure.is_exposed(target):
+        raise errors.Failed(
+            f"all users can read the target {target}, so no backup was made",
+            remedy=f"run 'chmod go= {shlex.quote(target)}', also for older archives{for_new_file}")
+
+
+def _require_private_creation(target: str, umask: int) -> None:
+    directory = os.path.dirname(target)
+    if os.path.lexists(target) or not exposure.would_be_exposed(directory, umask):
+        return
+    remedy = "write 'umask 077' in the script"
+    if exposure.would_be_exposed(directory, programs.UMASK):
+        private = shlex.quote(os.path.join(directory, "private"))
+        remedy = (f"run 'mkdir -m 700 {private}', and write the backup there; or mount a disk that "
+                  "ignores modes so that it admits only root")
+    raise errors.Failed(f"all users could read a new file in {directory}, so no backup was made",
+                        remedy=remedy)
+
+
+def _close_exposed_archives(paths: Sequence[str]) -> None:
+    """Make the archives among some written files private. Raises errors.Failed if there is one."""
+    exposed = [path for path in paths
+               if exposure.is_exposed(path) and exposure.is_archive(exposure.read_head(path))]
+    for path in exposed:
+        with contextlib.suppress(OSError):
+            exposure.make_private(path)
+    for path in filter(exposure.is_exposed, exposed):
+        raise errors.Failed(f"all users can read the archive {path}, and mailha cannot change that",
+                            remedy="delete it, and mount its disk with modes that admit only root")
+    if exposed:
+        raise errors.Failed(
+            f"all users could read the archive {exposed[0]}, which mailha has made private now",
+            remedy="run the backup again, and let its script create each file with 'umask 077'")
