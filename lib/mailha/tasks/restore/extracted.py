@@ -20,7 +20,7 @@ from mailha.node import parents
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.catalog import PRODUCTS, mail_servers
-from mailha.products.dumps import kind_of
+from mailha.products.dumps import kind_of, sqlite
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
@@ -134,6 +134,14 @@ class ExtractedBackup:
         """True if all users can enter it. tar creates parents such as root/ with mode 0755."""
         return parents.is_reachable(f"{self.directory}/etc")
 
+    def close_to_others(self) -> str:
+        """Admit only the owner and the group. Return a warning if that fails."""
+        try:
+            os.chmod(self.directory, stat.S_IMODE(os.stat(self.directory).st_mode) & ~stat.S_IRWXO)
+        except OSError as error:  # a read-only disk must not prevent the restore
+            return f"warning: cannot close {self.directory}: {error.strerror}; unmount it soon"
+        return ""
+
     def closed_parents(self) -> list[Any]:
         """Return Description.parents. For a backup of 1.2, only the extracted files can tell."""
         # Where the backup lacks a parent, the umask has decided. That may have closed all of them.
@@ -179,6 +187,13 @@ class ExtractedBackup:
                     )
                     self.refuse(top, problem, f"{AGAIN} (tar needs --numeric-owner)", "keep that")
 
+    @property
+    def sqlite_copies(self) -> str:
+        """The archive with the copies of the SQLite databases; "" if their files are used."""
+        if not self.facts.sqlite or sqlite.NAME in self.ignored:
+            return ""
+        return self.directory + layout.SQLITE_COPIES
+
     def dump_file(self, name: str) -> str:
         """Return the path of a database's dump."""
         kind = kind_of(name)
@@ -201,6 +216,10 @@ class ExtractedBackup:
                     self.refuse(name, f"the backup has no dump of {name}", other, override)
             elif description.digest(file) != digest if digest else not _is_complete(name, file):
                 self.refuse(name, f"{file} is damaged", f"{AGAIN}, or {other}", override)
+        if file := self.sqlite_copies:
+            if not os.path.isfile(file) or description.digest(file) != self.facts.sqlite:
+                problem = f"{file} is missing or damaged"
+                self.refuse(sqlite.NAME, problem, f"{AGAIN}, or {other}", override)
         if self.facts.is_stopped:
             return []
         return [name for name in dumps if name not in self.ignored]
