@@ -51,6 +51,7 @@ class Description:
     points: the result of layout.mount_points().
     sample: the uid, gid and mode of some directories.
     dumps: the SHA-256 of each database's dump; "" for one that was left out.
+    sqlite: the SHA-256 of layout.SQLITE_COPIES; "" if the backup has no such file.
 
     software: the arguments of packages.NodeSoftware.
     needed: the packages without which the site cannot run.
@@ -80,6 +81,7 @@ class Description:
     is_stopped: bool = False
     sample: dict[str, list[int]] = field(default_factory=dict)
     dumps: dict[str, str] = field(default_factory=dict)
+    sqlite: str = ""
     software: dict[str, Any] = field(default_factory=dict)
     needed: list[str] = field(default_factory=list)
     repositories: dict[str, Any] = field(default_factory=dict)

@@ -9,10 +9,8 @@ from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node.commands import ChildResult, describe_exit
+from mailha.products.dumps.sqlite import SIDE_FILES as SIDE_FILES
 from mailha.sync.selection import ancestors
-
-SIDE_FILES = ("-wal", "-shm", "-journal")
-"""The endings of SQLite's temporary files. One from another moment corrupts its database."""
 
 ANY_FILE = "+! */"
 """Before only_below(), this rule saves time. It adds the files in the parents of the paths."""
