@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import Dict, List, NamedTuple, Sequence
 
-from . import BANNER, journal, options
+from . import BANNER, journal, options, pipe
 from .configuration import Settings
 from .context import ConfigurationUnreadable, Context
 from .release import Release
@@ -51,7 +51,7 @@ def main(service: str, arguments: Sequence[str]) -> int:
         sys.stderr.write(f"kopano-{service}: {error}\n")
         return 1
     try:
-        given, _ = getopt.gnu_getopt(list(arguments), "c:VFhldiuR", _LONG_OPTIONS)
+        given, recipients = getopt.gnu_getopt(list(arguments), "c:VFhldiuR", _LONG_OPTIONS)
     except getopt.GetoptError as error:
         sys.stderr.write(f"{error}\n")
         return 1
@@ -72,6 +72,8 @@ def main(service: str, arguments: Sequence[str]) -> int:
         for text in settings.errors:
             sys.stderr.write(f"Config error: {text}\n")
         return KINDS[service].bad_configuration
+    if service == "dagent" and recipients and not {"-l", "-d"} & set(names):
+        return pipe.deliver(settings["server_socket"], recipients, resolves="-R" in names)
     context = Context(
         service, release, settings, vices,
         foreground="-F" in names or "-l" in names,
