@@ -5,10 +5,18 @@ from __future__ import annotations
 
 import json
 import re
+import smtplib
 
 import pytest
 
-from bare_machines import booted, message_arrives, set_up_unattended, wait_for_end_of_fencing
+from bare_machines import (
+    ADDRESS,
+    booted,
+    message_arrives,
+    set_up_unattended,
+    wait_for_end_of_fencing,
+)
+from journeys import Smtp
 from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
 from mirrored import active, other, task
 from twonode import package
@@ -91,6 +99,54 @@ def wait_for_sender(lab, node):
     wait_for("the sender", lambda: succeeds(lab, node, "mailha sync status | grep -c ' sends '"))
 
 
+def reply(lab, name):
+    """Return Postfix's reply to a recipient; 0 if there is none."""
+    try:
+        with Smtp(lambda timeout: lab.connect(ADDRESS, 25, timeout)) as server:
+            server.ehlo()
+            server.mail("citizen@example.com")
+            return server.rcpt(f"{name}@shop.example")[0]
+    except (OSError, smtplib.SMTPException):
+        return 0
+
+
+def first_reply(lab, name):
+    return wait_for("a reply", lambda: reply(lab, name))
+
+
+def take_over(lab, node, lost):
+    """Boot a node while its peer has no power, and start the mail there."""
+    lab.poweron(node)
+    wait_for("the boot", lambda: booted(lab, node))
+    wait_for("the finding", lambda: "mailha takeover" in task(lab, node, "status").stdout)
+    assert task(lab, node, "takeover", "--yes", answer=f"{lost}\n").returncode == 0
+
+
+def bring_back(lab, node):
+    wait_for_end_of_fencing(lab, node)
+    lab.plug_in(node)
+    lab.poweron(node)
+    wait_for_pair(lab)
+
+
+def require_deferral_until_forced(lab, node, name):
+    """Check the deferral of a node that lacks a user, and end it as for a lost peer."""
+    master = sh(lab, node, "pgrep -x master")
+    assert "defers the mail that it would reject" in old_configuration(lab, node)
+    assert sh(lab, node, "postconf -h soft_bounce") == "no"
+    sh(lab, node, "echo | sendmail no-such-user@localhost")
+    waiting = "postqueue -j | grep no-such-user | grep 'unknown user'"
+    wait_for("the deferred bounce", lambda: succeeds(lab, node, waiting))
+    sh(lab, node, "sed -i '' /etc/postfix/main.cf; postfix reload")  # as an editor replaces it
+    assert first_reply(lab, name) == 450
+
+    assert "'mailha sync push --force'" in old_configuration(lab, node)
+    assert "rejects unknown recipients again" in words(task(lab, node, "sync", "push", "--force"))
+    wait_for("the rejection", lambda: reply(lab, name) == 550)
+    wait_for("the bounce", lambda: not succeeds(lab, node, waiting))
+    assert sh(lab, node, "pgrep -x master") == master and not old_configuration(lab, node)
+
+
 @pytest.mark.release
 def test_node_that_was_off_accepts_mail_for_a_new_user(lab):
     lab.shutdown("alice")
@@ -113,19 +169,16 @@ def test_advice_leads_to_the_files_of_a_node_that_returns_late(lab):
     add_user(lab, newer, "dora")
     lab.shutdown(newer)
     lab.pull_plug(newer)
-    lab.poweron(older)
-    wait_for("the boot", lambda: booted(lab, older))
-    wait_for("the finding", lambda: "mailha takeover" in task(lab, older, "status").stdout)
-    assert task(lab, older, "takeover", "--yes", answer=f"{newer}\n").returncode == 0
+    take_over(lab, older, newer)
+    assert first_reply(lab, "dora") == 450
     wait_for_sender(lab, older)
     assert f"start {newer}" in old_configuration(lab, older)
     assert "runs with the configuration of 2" in words(task(lab, older, "why"))
-    sh(lab, older, "touch /etc/postfix/meanwhile")
+    require_deferral_until_forced(lab, older, "dora")
+    sh(lab, older, "touch /etc/postfix/meanwhile; systemctl restart postfix")
 
-    wait_for_end_of_fencing(lab, newer)
-    lab.plug_in(newer)
-    lab.poweron(newer)
-    wait_for_pair(lab)
+    bring_back(lab, newer)
+    wait_for("the new deferral", lambda: reply(lab, "dora") == 450)
     advice = wait_for(
         "the advice", lambda: re.search(r"'mailha (switchover \w+)'", old_configuration(lab, older))
     )
@@ -133,7 +186,19 @@ def test_advice_leads_to_the_files_of_a_node_that_returns_late(lab):
     wait_for_health(lab)
     for node in lab.plan.nodes:
         require_user(lab, node, "dora")
-        sh(lab, node, "ls /etc/postfix/meanwhile")
+        sh(lab, node, "ls /etc/postfix/meanwhile; ! ls /run/mailha/deferral/active")
+    assert first_reply(lab, "zoe") == 550
+
+
+@pytest.mark.release
+def test_node_that_was_off_and_has_missed_nothing_rejects_an_unknown_user(lab):
+    lost = active(lab)
+    standby = other(lab, lost)
+    lab.shutdown(standby)
+    lab.pull_plug(lost)
+    take_over(lab, standby, lost)
+    assert first_reply(lab, "zoe") == 550 and not old_configuration(lab, standby)
+    bring_back(lab, lost)
 
 
 def test_change_that_was_not_sent_just_before_a_switchover_arrives(lab):
@@ -169,5 +234,5 @@ def test_ordinary_failover_reports_no_old_configuration(lab):
     assert not succeeds(
         lab, other(lab, node), f"journalctl -S {since} | grep -c 'runs with the config'"
     )
-    assert not old_configuration(lab, other(lab, node))
+    assert not old_configuration(lab, other(lab, node)) and first_reply(lab, "zoe") == 550
     lab.poweron(node)

@@ -17,7 +17,7 @@ from mailha.common.errors import printable
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.services import contents
-from mailha.sync import control, hooks, settings
+from mailha.sync import control, hooks, outdated, settings
 from mailha.sync.comparing import NEWER
 from mailha.sync.control import NoSender
 from mailha.sync.generation import StateDamaged, SyncState, accept_generation
@@ -40,7 +40,8 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
     push.add_argument("--force", action="store_true",
                       help="delete files on the peers even if the deletion limit is exceeded, or a "
                            "directory was emptied on this node; also discard the changes that a "
-                           "peer made as the active node and has not sent")
+                           "peer made as the active node and has not sent, and stop deferring mail "
+                           "for them, even if that peer is lost")
     push.add_argument("--timeout", type=float, default=DEFAULT_PUSH_TIMEOUT, metavar="SECONDS",
                       help="time limit (default %(default).0f)")
     push.set_defaults(act=_push)
@@ -80,6 +81,10 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
                                        options.timeout)
         for name, reason in failures.items():
             terminal.say(f"this node: {name}: {reason}")
+    if options.force and outdated.read(machine, places):
+        outdated.mark_current(machine, places)
+        terminal.say("this node: its configuration counts as the newest, so it rejects unknown "
+                     "recipients again")
     answer = control.query(machine, places.resource,
                            {"do": "push", "force": options.force, "timeout": options.timeout},
                            options.timeout + ANSWER_TIMEOUT)

@@ -20,6 +20,7 @@ site        everything that moves with the mail; /etc/mailha/site.json lists it,
 Modules:
 
 agent, settings, cluster      the resource agent, and the settings that it passes to the sender
+places                        the paths of a resource's state
 selection, profile, profiles  which paths are replicated
 node_identity, withheld       which files are node-specific
 own_files                     the files that a node's own configuration names
@@ -29,7 +30,8 @@ link, ssh, protocol           the connection to a peer, which may run a differen
 pairing, peers                the key exchange and the list of peers
 generation                    which node may send
 catching_up, freshness        profile=site: a starting node first gets its peer's unsent changes
-outdated                      the record that a node runs with an old configuration
+outdated, deferral            the record of an old configuration, and the mail that waits for it
+sent_mark                     the proof on the mail disk that a node has missed nothing
 snapshots                     recognize a sender that was restored from a snapshot
 receiving, installing         the receiver
 safe_paths, empty_copies      file operations that do not follow symbolic links

@@ -151,6 +151,11 @@ def acknowledge(machine: Machine, digest: str) -> None:
             _write_base(machine, base._replace(unsent=[]))
 
 
+def is_acknowledged(machine: Machine) -> bool:
+    """Return True if the peer is known to have each exported entry. Raises errors.Failed."""
+    return _read_base(machine).unsent == []
+
+
 def agreed_tables(machine: Machine) -> Tables:
     """Return the entries that the peer has acknowledged. Raises errors.Failed."""
     base = _read_base(machine)

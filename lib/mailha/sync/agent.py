@@ -34,7 +34,8 @@ from mailha.node import cgroups, mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.services import contents
-from mailha.sync import accounts, control, hooks, selection, settings
+from mailha.sync import (accounts, control, deferral, freshness, hooks, selection, sent_mark,
+                         settings)
 from mailha.sync.cluster import NONE, delete_attributes, settings_of
 from mailha.sync.generation import SyncState, increment_in_cluster, increment_in_file
 from mailha.sync.profiles import PROFILES, SITE
@@ -130,12 +131,14 @@ def start(call: Call, machine: Machine) -> None:
     _stop_orphans(call, machine)
     new_settings = settings_of(call, _read_cib(call, machine), generation=0)
     selection.select(machine, new_settings)         # only to validate the parameters
+    _defer_if_outdated(call, machine, new_settings)
     new_settings.generation = next_generation(call, machine, new_settings.node)
     # The sender's unit can write only to directories that exist when it starts. Create this one
     # for every profile, because a later reload may switch to profile=site, which needs it.
     machine.files.make_directory(accounts.DIRECTORY, 0o700)
     _merge_accounts(call, machine, new_settings)
     _run_pending_hooks(call, machine, new_settings)
+    _link_disk(call, machine)
     new_settings.write(machine)
     machine.files.remove(places.ended)
     machine.systemd.reset_failed(places.unit, timeout=call.time_left() / 4)
@@ -148,6 +151,21 @@ def start(call: Call, machine: Machine) -> None:
         raise
     call.log.info(f"sending with generation {new_settings.generation} to "
                   f"{', '.join(new_settings.peers) or 'all paired nodes'}")
+
+
+def _defer_if_outdated(call: Call, machine: Machine, new_settings: SyncSettings) -> None:
+    """Decide whether this node has missed changes, while the last generation is still known."""
+    if call.in_cluster and new_settings.profile != SITE:
+        freshness.assess_before_start(machine, call.node, call.log.warning,
+                                      call.time_left() * STEP_TIME_SHARE)
+
+
+def _link_disk(call: Call, machine: Machine) -> None:
+    try:
+        sent_mark.link_disk(machine, SyncPlaces(call.resource),
+                            call.parameters["generation_dir"] or "")
+    except errors.Failed as error:
+        call.log.warning(f"cannot mark the mail disk: {error.reason}")
 
 
 def _require_active_node(call: Call, machine: Machine) -> None:
@@ -278,6 +296,9 @@ def monitor(call: Call, machine: Machine) -> None:
         raise errors.Failed("the sender is dead", remedy=journal) from None
     if call.in_cluster:
         _update_peers_and_addresses(call, machine)
+        _link_disk(call, machine)
+        # The sender also makes a record, when a returned peer has newer files.
+        deferral.begin_if_outdated(machine, call.resource, call.log.warning)
     if code != errors.SUCCESS:
         raise errors.Degraded(reason)
 
@@ -469,6 +490,10 @@ Each start increments a counter, the generation, which prevents a formerly activ
 overwriting files when it comes back. The changes that it had not sent stay on that node, and the
 monitor reports them. If both nodes have changed a file, the active node wins, and a copy is kept.
 The generation is stored in a file on the shared disk (generation_dir) or in a cluster property.
+
+A node that may have missed changes defers the mail that its MTA would reject, until it is up to
+date. A mark in generation_dir tells a node that it has missed nothing. If the other node is lost
+for good, 'mailha sync push --force' ends the deferral.
 
 start succeeds without a peer, because the mail service must not wait. The sender compares the
 content of all files at startup and every 30 seconds, and monitor reports the result. Any problem

@@ -4,21 +4,23 @@
 The files move, not the mail: a ban or a refused start would leave no node if the other one failed
 too. The starting node opens a session for its peer, and the peer sends once, as a sender would.
 The starting node keeps each file that it has changed itself. If the peer cannot send, the mail
-starts anyway, and mailha.sync.outdated records that.
+starts anyway: mailha.sync.outdated records that, and mailha.sync.deferral keeps mail from bouncing.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Callable, Mapping
+from typing import Any, Callable, Mapping, Sequence
 
 from mailha.cluster import cib, pacemaker
+from mailha.cluster.cib import Cib, Resource
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync import (
     accounts,
     cluster,
+    deferral,
     freshness,
     generation,
     hooks,
@@ -27,6 +29,7 @@ from mailha.sync import (
     pause,
     peers,
     protocol,
+    sent_mark,
     snapshots,
 )
 from mailha.sync.comparing import LEFT_ALONE
@@ -56,16 +59,15 @@ def catch_up(machine: Machine, node: str, warn: Callable[[str], None]) -> None:
         return
     settings = cluster.configured_settings(configuration, resource, node)
     places = SyncPlaces(settings.resource)
-    state = SyncState(machine, places)
-    if not state.generation or not settings.peers or machine.files.exists(places.settings):
-        return  # setup has just copied the files, or this node is the sender already
-    peer = state.node if state.node in settings.peers else settings.peers[0]
-    newest = generation.newest(machine, configuration, resource, QUERY_TIMEOUT)
+    peer = _former_sender(machine, places, settings.peers)
+    if not peer:
+        return
     is_online = peer in pacemaker.status(machine, QUERY_TIMEOUT).online
     was_just_compared = not is_online and freshness.age(machine, node) <= MAX_FAILOVER_TIME
-    is_current = newest <= state.generation and (state.node == node or was_just_compared)
     record = outdated.read(machine, places)
-    if record is None and not is_current:
+    if record is None and not _is_current(
+        machine, configuration, resource, node, was_just_compared
+    ):
         reason = "it did not answer in time" if is_online else "it was offline"
         record = Outdated(peer, outdated.last_current(machine, places), reason)
         # Write it first, because this process may be killed at its timeout.
@@ -78,10 +80,56 @@ def catch_up(machine: Machine, node: str, warn: Callable[[str], None]) -> None:
                 outdated.write(machine, places, replace(record, reason=error.reason))
         else:
             outdated.mark_current(machine, places)
-    if record := outdated.read(machine, places):
-        warn(record.describe(node))
+    _defer_if_outdated(machine, places, node, warn)
     for name, failure in hooks.run_on_sender(machine, settings, HOOKS_TIMEOUT).items():
         warn(f"{name}: {failure}")
+
+
+def assess(machine: Machine, node: str, warn: Callable[[str], None]) -> None:
+    """Record whether this node may be outdated, for the profiles that cannot catch up.
+
+    Raises errors.MailhaError.
+    """
+    configuration = cib.read(machine, QUERY_TIMEOUT)
+    for resource in cluster.product_resources(configuration):
+        places = SyncPlaces(resource.identifier)
+        peer = _former_sender(machine, places, cluster.peers_of(configuration, resource, node))
+        if not peer:
+            continue
+        was_just_compared = freshness.age(machine, node, places.resource) <= MAX_FAILOVER_TIME
+        if outdated.read(machine, places) is None and not _is_current(
+            machine, configuration, resource, node, was_just_compared
+        ):
+            since = outdated.last_current(machine, places)
+            outdated.write(machine, places, Outdated(peer, since, "it has not sent them"))
+        _defer_if_outdated(machine, places, node, warn)
+
+
+def _former_sender(machine: Machine, places: SyncPlaces, peer_names: Sequence[str]) -> str:
+    """Return the peer that may have later changes; "" if there is none."""
+    state = SyncState(machine, places)
+    if not state.generation or not peer_names or machine.files.exists(places.settings):
+        return ""  # the files have just been copied, or this node is the sender already
+    return state.node if state.node in peer_names else peer_names[0]
+
+
+def _is_current(
+    machine: Machine, configuration: Cib, resource: Resource, node: str, was_just_compared: bool
+) -> bool:
+    """Return True if this node knows, without its peer, that it has missed no change."""
+    state = SyncState(machine, SyncPlaces(resource.identifier))
+    newest = generation.newest(machine, configuration, resource, QUERY_TIMEOUT)
+    if newest <= state.generation and (state.node == node or was_just_compared):
+        return True
+    return sent_mark.proves_current(machine, configuration, resource, newest, QUERY_TIMEOUT)
+
+
+def _defer_if_outdated(
+    machine: Machine, places: SyncPlaces, node: str, warn: Callable[[str], None]
+) -> None:
+    deferral.begin_if_outdated(machine, places.resource, warn)
+    if record := outdated.read(machine, places):
+        warn(record.describe(node))
 
 
 def _ask(machine: Machine, places: SyncPlaces, node: str, peer: str) -> None:
@@ -116,7 +164,7 @@ def send_unsent(machine: Machine, places: SyncPlaces, message: Mapping[str, Any]
     request = _make_request(machine, settings, message["generation"], message["session"])
     manifest = Manifest(machine, places)
     snapshots.add_base(machine, request, manifest)
-    unsent = _unsent_paths(request, manifest)
+    unsent = request.unsent_paths(manifest)
     if state.node != settings.node or state.generation < request.generation:
         # The peer has been active since, so this node's other files may be old.
         request.whole = frozenset(unsent)
@@ -149,18 +197,6 @@ def _make_request(
     )
     request.set_entries(Scanner(machine, selection).scan())
     return request
-
-
-def _unsent_paths(request: SyncRequest, manifest: Manifest) -> set[str]:
-    """Return the paths that were changed, created or deleted since the peer acknowledged them."""
-    paths = set()
-    for path, entry in request.entries.items():
-        if entry.fingerprint not in manifest.fingerprints(path):
-            paths.add(path)
-    for path in manifest.paths():
-        if path not in request.entries and request.covers(path):
-            paths.add(path)
-    return paths.difference(manifest.unshared or ())
 
 
 def _send(machine: Machine, places: SyncPlaces, link: PeerLink, request: SyncRequest) -> None:

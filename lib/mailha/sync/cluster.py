@@ -61,14 +61,27 @@ def site_resource(cib: Cib) -> Resource | None:
     return None
 
 
+def product_resources(cib: Cib) -> list[Resource]:
+    """Return the enabled config-sync resources that have any other profile."""
+    enabled = [resource for resource in all_resources(cib) if not resource.is_stopped]
+    return [resource for resource in enabled
+            if resource.agent == "ocf:mailha:config-sync" and resource.value("profile") != SITE]
+
+
+def peers_of(cib: Cib, resource: Resource, node: str) -> list[str]:
+    """Return the nodes to which a resource sends from a node. Raises Invalid."""
+    peers = resource.value("peers")
+    names = Words().parse(peers) if peers else [member.name for member in cib.members()]
+    return [name for name in names if name != node]
+
+
 def configured_settings(cib: Cib, resource: Resource, node: str) -> SyncSettings:
     """Return the settings of site_resource() on a node where it is not started. Raises Invalid."""
-    include, exclude, peers = map(resource.value, ("include", "exclude", "peers"))
-    names = Words().parse(peers) if peers else [member.name for member in cib.members()]
+    include, exclude = map(resource.value, ("include", "exclude"))
     return SyncSettings(resource.identifier, node, 0, profile=SITE,
                         include=Paths(slash=True).parse(include) if include else (),
                         exclude=Words(unique=False).parse(exclude) if exclude else (),
-                        peers=[name for name in names if name != node],
+                        peers=peers_of(cib, resource, node),
                         apply_sysctl=bool(boolean(resource.value("apply_sysctl"))))
 
 

@@ -56,6 +56,11 @@ class AccountExporter:
         with self._lock:
             accounts.acknowledge(self._machine, digest)
 
+    def is_acknowledged(self) -> bool:
+        """Return True if the peer has all accounts of this node. Raises errors.Failed."""
+        with self._lock:
+            return not self.trouble and accounts.is_acknowledged(self._machine)
+
     def _export(self, keys: Mapping[str, str], *, may_merge: bool) -> None:
         with self._lock:
             self._signature = self._current_signature()

@@ -117,13 +117,17 @@ def newest(machine: Machine, cib: Cib, resource: Resource, timeout: float) -> in
     if not directory:
         value = only_value(property_values(cib, f"{PROPERTY}-{resource.identifier}"))
         return int(value) if value.isdecimal() else 0
-    full_path = machine.root + _path(directory, resource.identifier)
-    try:
-        content = machine.children.bounded(lambda: _read(full_path), timeout=timeout)
-    except ChildFailed:
-        return 0
+    content = read_from_disk(machine, _path(directory, resource.identifier), timeout)
     match = _CONTENT.fullmatch(content)
     return int(match[1]) if match else 0
+
+
+def read_from_disk(machine: Machine, path: str, timeout: float) -> bytes:
+    """Return a small file of the shared disk, which may hang; b"" if it cannot be read."""
+    try:
+        return machine.children.bounded(lambda: _read(machine.root + path), timeout=timeout)
+    except ChildFailed:
+        return b""
 
 
 def _path(directory: str, resource: str) -> str:

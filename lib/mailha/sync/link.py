@@ -35,6 +35,7 @@ from mailha.node import login_text
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.sync import peers, protocol
+from mailha.sync.manifest import Manifest
 from mailha.sync.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
 from mailha.sync.protocol import COMMAND_PREFIX, OLD_REQUEST, PREAMBLE, REPLY_PREFIX, Members
 from mailha.sync.scanning import EVERYTHING, Scan, SyncEntry
@@ -166,6 +167,17 @@ class SyncRequest:
         """Return True if the request decides a path: it is in `entries`, or it must not exist."""
         return (EVERYTHING in self.whole or within(self.whole, path)) \
             and not within(self.unknown, path)
+
+    def unsent_paths(self, manifest: Manifest) -> set[str]:
+        """Return the paths that were changed, created or deleted since the peer has had them."""
+        paths = set()
+        for path, entry in self.entries.items():
+            if entry.fingerprint not in manifest.fingerprints(path):
+                paths.add(path)
+        for path in manifest.paths():
+            if path not in self.entries and self.covers(path):
+                paths.add(path)
+        return paths.difference(manifest.unshared or ())
 
     def fingerprints(self, known: Iterable[str], failed: Container[str]) -> dict[str, str | None]:
         """Return the versions that the peer has after this request; None for a deleted path.

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.sync import deferral
 from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
 
 SHOWN = 3
@@ -30,12 +31,14 @@ class Outdated:
     since: when the nodes were last compared; 0 if unknown. It is shown, and decides nothing.
     reason: why the start could not get the peer's changes.
     paths: the paths that are newer on the peer; empty until the peer has answered.
+    is_deferring: True if the node defers mail. read() takes it from mailha.sync.deferral.
     """
 
     peer: str
     since: float
     reason: str = ""
     paths: list[str] = field(default_factory=list)
+    is_deferring: bool = field(default=False, compare=False)
 
     def describe(self, node: str) -> str:
         """Return the problem of the node that has this record."""
@@ -43,6 +46,8 @@ class Outdated:
         if self.since:
             date = time.strftime("%Y-%m-%d %H:%M", time.localtime(self.since))
         text = f"{node} runs with the configuration of {date}"
+        if self.is_deferring:
+            text += ", defers the mail that it would reject"
         if not self.paths:
             return f"{text}, and could not get later changes from {self.peer}: {self.reason}"
         names = errors.printable(", ".join(self.paths[:SHOWN]))
@@ -55,7 +60,7 @@ class Outdated:
             return (
                 f"start {self.peer} if it is off; when config-sync has reached it, 'mailha status' "
                 f"names any newer files. If {self.peer} is lost, repeat the later changes on "
-                f"{node}; this warning then ends when a new {self.peer} has joined"
+                f"{node}, and run 'mailha sync push --force' there"
             )
         return (
             f"run 'mailha switchover {self.peer}': {self.peer} has the changes of both nodes. To "
@@ -65,7 +70,10 @@ class Outdated:
 
 def read(machine: Machine, places: SyncPlaces) -> Outdated | None:
     """Return the record of a resource, if there is one."""
-    return documents.read(machine, places.outdated, Outdated)
+    record = documents.read(machine, places.outdated, Outdated)
+    if record:
+        record.is_deferring = deferral.is_active(machine)
+    return record
 
 
 def of_senders(machine: Machine) -> list[Outdated]:

@@ -212,8 +212,7 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
             if installation.problems.keys() <= comparison.withheld.keys():
                 state.reconciled()
             outdated.mark_current(machine, places)
-            if request.selection.site:
-                freshness.record_comparison(machine)
+            freshness.record_comparison(machine, "" if request.selection.site else request.resource)
         answer = {"session": state.session, "differing": comparison.differences(),
                   "wanted": installation.wanted, "due": sorted(manifest.hooks),
                   "revision": manifest.revision,

@@ -12,6 +12,7 @@ import select
 import signal
 import sys
 import time
+from contextlib import suppress
 
 from mailha.cluster import cib
 from mailha.common import errors
@@ -76,6 +77,7 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         report = SyncReport(source)
         signature = _restart_peer_threads(source, report)
         server = ControlServer(machine.root + source.places.control, report.handlers())
+        source.mark.start()
         notify("READY=1")
         next_keepalive, next_resource_check = 0.0, time.monotonic() + RESOURCE_CHECK_INTERVAL
         announced: dict[str, bool] = {}
@@ -112,6 +114,7 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         source.export_accounts()
         source.drain()
         _flush(source, report)
+        _close_mark(source)
         server.close()
     finally:
         lock.release()
@@ -189,9 +192,21 @@ def _flush(source: SyncSource, report: SyncReport) -> None:
         replica.stop()
 
 
+def _close_mark(source: SyncSource) -> None:
+    """Leave the last mark on the mail disk. A failure does not prevent the stop."""
+    is_shutdown = False
+    with suppress(errors.MailhaError):
+        if source.machine.files.exists(source.places.disk):
+            is_shutdown = source.machine.systemd.state(timeout=1.0) == "stopping"
+    try:
+        source.mark.close(is_shutdown=is_shutdown)
+    except errors.MailhaError as error:
+        print(f"WARNING: cannot mark the mail disk: {error.reason}", file=sys.stderr)
+
+
 def _announce(source: SyncSource, replica: Replica, *, is_behind: bool) -> None:
-    """Tell a peer whether it must ask for changes before it starts the site."""
-    if source.settings.in_cluster and source.selection.site:
+    """Tell a peer whether it would lack changes if it started the mail."""
+    if source.settings.in_cluster:
         freshness.announce(source.machine, replica.node, is_behind=is_behind)
 
 

@@ -19,6 +19,7 @@ from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
 from mailha.sync.pause import Pause
 from mailha.sync.scanning import EVERYTHING, Scanner
+from mailha.sync.sent_mark import MarkKeeper
 from mailha.sync.settings import SyncPlaces, SyncSettings
 
 Listener = Callable[[Collection[str]], None]
@@ -29,6 +30,7 @@ class SyncSource:
 
     settings: the settings from the resource's start or its last reload.
     listeners: a function for each peer, called with the changed paths.
+    mark: the thread that tells the next active node whether changes are unsent.
     selection: the replicated paths.
     withheld: the paths that identify this node, each with the reason.
     not_sent: the referenced files that are not sent, each with the reason.
@@ -62,8 +64,8 @@ class SyncSource:
         self._exporter = AccountExporter(machine)
         self._last_current = outdated.last_current(machine, self.places)
         self._select(self.settings)
-        if self.selection.site:
-            machine.files.remove(freshness.STAMP)
+        machine.files.remove(freshness.stamp("" if self.selection.site else resource))
+        self.mark = MarkKeeper(machine, self.places, self.settings.generation, self._find_unsent)
         self.export_accounts()
 
     @property
@@ -111,8 +113,23 @@ class SyncSource:
             self._notify(changes)
 
     def _notify(self, changes: set[str]) -> None:
+        self.mark.add(changes)
         for listener in list(self.listeners.values()):
             listener(changes)
+
+    def _find_unsent(self, paths: Collection[str], manifest: Manifest) -> set[str]:
+        """Return the paths, at or below the given ones, that differ from a manifest."""
+        whole = frozenset([EVERYTHING] if EVERYTHING in paths else paths)
+        with self._selection_lock:
+            request = SyncRequest(self.settings.resource, self.settings.node, self.selection,
+                                  whole=whole)
+            scanner = self._scanner
+        request.set_entries(scanner.scan(whole))
+        unsent = request.unsent_paths(manifest)
+        # The export names its node, so it differs after each failover. Only its entries count.
+        if accounts.FILE in unsent and self._exporter.is_acknowledged():
+            unsent.remove(accounts.FILE)
+        return unsent
 
     def make_request(self, paths: Iterable[str], session: int) -> SyncRequest:
         """Scan the given paths and return the request for a peer. Raises errors.Failed."""
@@ -180,6 +197,7 @@ class SyncSource:
                 self._record_error = ""
             except errors.MailhaError as error:
                 self._record_error = str(error)
+        self.mark.add(())
 
     def record_newer(self, node: str, paths: list[str]) -> None:
         """Record which paths a full comparison has found to be newer on a peer."""

@@ -22,6 +22,7 @@ from mailha.services.mailserver import MailServer
 from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
 from mailha.services.service import Group, Service
+from mailha.sync import freshness
 
 # Patterns for the services' packages, for both dpkg and rpm.
 _PACKAGES = ("bm-*", "postgresql*", "postfix*", "nginx*")
@@ -82,6 +83,9 @@ class BlueMind(MailServer):
 
     def prepare_start(self, group: Group) -> None:
         """Load the firewall. For bm-core, prepare the message directories and the memory sizes."""
+        if self.call.in_cluster:        # BlueMind's services include Postfix
+            freshness.assess_before_start(self.machine, self.call.node, self.call.log.warning,
+                                          self.call.time_left() / 8)
         self._run_once(profile.FIREWALL, "close BlueMind's internal ports", only_if_used=True)
         if any(service.name == profile.CORE for service in group.services):
             self._make_messages_synchronous()

@@ -17,5 +17,6 @@ maillog       reads the end of the log
 traffic       the sessions and deliveries in that log
 smtpd         the service behind a port, and a private copy of it that trusts no client
 block_lists   DNS block lists that reject every sender
+soft_bounce   defers every rejection and bounce, without a change of main.cf
 sync_hooks    rebuilds tables and reloads Postfix after config-sync has changed their files
 """

@@ -23,6 +23,7 @@ from mailha.services.banners import BadBanner
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import MANUAL_NODE, disk_timeout, require_stonith
 from mailha.services.service import SYSTEMD, Group, Listening, Service
+from mailha.sync import freshness
 
 INSTANCE, PLAIN = "postfix@-.service", "postfix.service"
 """The units that may run Postfix. Up to Debian 12, INSTANCE does, and PLAIN only runs /bin/true."""
@@ -86,6 +87,9 @@ class Postfix(MailServer):
                 remedy="mount the mail disk first, with a Filesystem resource and an order "
                 "constraint")
         timeout = self.call.time_left() / 4
+        if self.call.in_cluster:
+            freshness.assess_before_start(self.machine, self.call.node, self.call.log.warning,
+                                          timeout)
         # From Debian 13 on, the other instances are PartOf this unit. They are running already.
         self.machine.children.run(["systemctl", "stop", STANDBY, group.services[0].unit,
                                    "--job-mode=ignore-dependencies"],

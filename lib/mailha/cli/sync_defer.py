@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha sync defer``: the program of mailha-deferral.service. See mailha.sync.deferral."""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from mailha.cluster import cib
+from mailha.cluster.stonith import COROSYNC
+from mailha.common import errors
+from mailha.node.deliveries import EXIM_UNITS
+from mailha.node.machine import Machine
+from mailha.node.systemd import notify
+from mailha.products.postfix import soft_bounce
+from mailha.services import flush_request
+from mailha.sync import deferral
+
+POLL_INTERVAL = 0.3
+"""Postfix waits at least a second before it reads a changed main.cf, so the copy is in time."""
+
+CHECK_INTERVAL = 5.0
+"""Seconds between two checks of the running instances and of the cluster's resources."""
+
+CIB_TIMEOUT = 1.0
+TIMEOUT = 10.0
+
+
+def defer_until_current(machine: Machine, log: Callable[[str], None]) -> None:
+    """Defer mail until this node is up to date. Raises errors.Failed."""
+    if deferral.requesters(machine):
+        soft_bounce.prepare(machine)
+        deferral.activate(machine)
+        log("deferring the mail that this node would reject, because its configuration may be old")
+    notify("READY=1")
+    applied: list[float | None] = []
+    restarted: set[str] = set()
+    check_at = 0.0
+    while deferral.requesters(machine):
+        times = [machine.files.modified(path) for path in soft_bounce.main_files(machine)]
+        if times != applied or machine.clock.monotonic() >= check_at:
+            soft_bounce.apply(machine, restarted, log)
+            _withdraw_removed_resources(machine)
+            applied = times
+            check_at = machine.clock.monotonic() + CHECK_INTERVAL
+        machine.clock.sleep(POLL_INTERVAL)
+    soft_bounce.end(machine)
+    deferral.deactivate(machine)
+    log("the deferral has ended")
+    _run_queues(machine, log)
+
+
+def _withdraw_removed_resources(machine: Machine) -> None:
+    """End the requests of the resources that the cluster no longer has: nothing else would."""
+    removed = deferral.requesters(machine)
+    try:
+        configuration = cib.read(machine, CIB_TIMEOUT)
+        removed = [name for name in removed if cib.find(configuration, name) is None]
+    except errors.Failed:
+        if machine.files.exists(COROSYNC):
+            return
+    for resource in removed:
+        deferral.withdraw(machine, resource)
+
+
+def _run_queues(machine: Machine, log: Callable[[str], None]) -> None:
+    """Let the MTA deliver or return the messages that it has kept."""
+    flush_request.send(machine, log)
+    for unit in machine.systemd.active(EXIM_UNITS, timeout=TIMEOUT):
+        # Exim's daemon starts a queue run after a reload.
+        machine.children.run(["systemctl", "reload", "--no-block", unit], timeout=TIMEOUT)

@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Defer the mail that the MTA would reject, while this node may have an old configuration.
+
+mailha-deferral.service keeps the deferral up, and exits when mailha.sync.outdated has no record
+any more. It changes nothing in /etc: a changed file would count as this node's newer version, and
+would replace the peer's. Everything is in /run, so each start of the mail requests it again.
+
+Postfix gets soft_bounce from mailha.products.postfix.soft_bounce. Exim's configuration tests FLAG.
+"""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from mailha.common import errors
+from mailha.node.cgroups import default_path
+from mailha.node.files import resource_path
+from mailha.node.machine import Machine
+from mailha.sync.places import SyncPlaces
+
+UNIT = "mailha-deferral.service"
+
+DIRECTORY = "/run/mailha/deferral"
+
+FLAG = f"{DIRECTORY}/active"
+"""Exists while mail is deferred. Exim's configuration names this path, so it must never change."""
+
+REQUESTS = f"{DIRECTORY}/resources"
+"""Has an empty file for each config-sync resource that has requested the deferral."""
+
+START_TIMEOUT = 15.0
+
+
+def begin_if_outdated(machine: Machine, resource: str, warn: Callable[[str], None]) -> None:
+    """Start the deferral if a resource has a record, and wait for it. A failure is a warning."""
+    try:
+        if not machine.files.exists(SyncPlaces(resource).outdated):
+            return
+        request = resource_path(REQUESTS, resource)
+        if machine.files.exists(request) and machine.cgroups.populated(default_path(UNIT)):
+            return
+        machine.files.make_directory(REQUESTS)
+        machine.files.write_atomic(request, b"")
+        machine.children.run(["systemctl", "start", UNIT], timeout=START_TIMEOUT)
+    except errors.Failed as error:
+        warn(f"mail for newer users may bounce: {error.reason}; see 'journalctl -u {UNIT}'")
+
+
+def requesters(machine: Machine) -> list[str]:
+    """Return the resources that have requested the deferral, and still have their record."""
+    names = [name for name in machine.files.names(REQUESTS) if not name.startswith(".")]
+    return [name for name in names if machine.files.exists(SyncPlaces(name).outdated)]
+
+
+def withdraw(machine: Machine, resource: str) -> None:
+    """End the request of a resource. Raises errors.Failed."""
+    machine.files.remove(resource_path(REQUESTS, resource))
+
+
+def activate(machine: Machine) -> None:
+    """Make Exim defer, and the reports say so. Raises errors.Failed."""
+    machine.files.write_atomic(FLAG, b"")
+
+
+def deactivate(machine: Machine) -> None:
+    """Undo activate(). Raises errors.Failed."""
+    machine.files.remove(FLAG)
+
+
+def is_active(machine: Machine) -> bool:
+    """Return True if this node defers the mail that it would reject."""
+    return machine.files.exists(FLAG)
