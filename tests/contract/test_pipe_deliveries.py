@@ -302,12 +302,15 @@ by_lmtp:
 
 
 @pytest.mark.parametrize("mta", ["exim"])
-def test_each_pipe_of_exim_keeps_its_codes_and_gets_78(machines, mta):
-    host, row = machines.alice, programs.EXIM_TO_CYRUS
+@pytest.mark.parametrize(
+    "row, code", [(programs.EXIM_TO_CYRUS, 78), (programs.EXIM_TO_KOPANO, 70)], ids=["78", "70"]
+)
+def test_each_pipe_of_exim_keeps_its_codes_and_gets_one_more(machines, mta, row, code):
+    host = machines.alice
     host.write("/etc/exim4/exim4.conf", EXIM_FILE)
     assert run_row(host, row.configure) == run_row(host, row.inspect) == ""
-    expected = EXIM_FILE.replace("temp_errors = CODES", "temp_errors = 64:75:78")
-    expected = expected.replace("    command", "  temp_errors = 75:73:78\n    command")
+    expected = EXIM_FILE.replace("temp_errors = CODES", f"temp_errors = 64:75:{code}")
+    expected = expected.replace("    command", f"  temp_errors = 75:73:{code}\n    command")
     assert host.read("/etc/exim4/exim4.conf") == expected
 
 

@@ -66,6 +66,7 @@ class KopanoWithPostfix(kopano.Kopano):
             + MAIN_CF,
             "master.cf": (layer / "usr/share/postfix/master.cf.dist").read_text(),
             "kopano-replies": (NODES / "kopano-replies").read_text(),
+            "kopano-pipe-replies": (NODES / "kopano-pipe-replies").read_text(),
             "kopano-mailboxes": "".join(f"{user.email} x\n" for user in USERS),
         }.items():
             (disk / "etc/postfix" / name).write_text(text)

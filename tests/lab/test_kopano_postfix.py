@@ -9,6 +9,7 @@ from typing import Iterator
 
 import pytest
 
+from mailha.products import programs
 from standin_machine import KOPANO_IP, Machine
 from waiting import wait_for
 
@@ -32,18 +33,18 @@ connection_cache_ttl_limit = 600s
 @pytest.fixture(scope="module")
 def node(image: Path, mail_layer: Path) -> Iterator[Machine]:
     with Machine(image, layer=mail_layer) as machine:
-        machine.path("/etc/postfix/kopano-replies").write_text(
-            (NODES / "kopano-replies").read_text())
+        for name in ("kopano-replies", "kopano-pipe-replies"):
+            machine.path(f"/etc/postfix/{name}").write_text((NODES / name).read_text())
         machine.path("/etc/postfix/kopano-mailboxes").write_text(
             "test1@example.com x\ntest2@example.com x\n")
         yield machine
 
 
-def start_postfix(node: Machine) -> None:
-    """Start Postfix with the example's main.cf."""
+def start_postfix(node: Machine, changes: str = ":") -> None:
+    """Start Postfix with the example's main.cf. changes: a script that runs before."""
     text = (NODES / "main.cf").read_text().replace("203.0.113.100", KOPANO_IP)
     node.path("/etc/postfix/main.cf").write_text(text + FOR_THE_TEST)
-    node.run("rm -f /var/log/mail.log; postfix start")
+    node.run(f"set -e; {changes}\nrm -f /var/log/mail.log; postfix start")
 
 
 @pytest.fixture(autouse=True)
@@ -106,3 +107,56 @@ def test_postfix_rejects_unknown_users(node: Machine) -> None:
     start_postfix(node)
     with pytest.raises(smtplib.SMTPRecipientsRefused, match="550.*User unknown in virtual mailbox"):
         send(node, "one@test", "nobody@example.com")
+
+
+DAGENT = "/usr/sbin/kopano-dagent"
+LOCAL = "postconf virtual_mailbox_domains= mydestination=example.com; id test1 || useradd -m test1"
+COMMANDS = {
+    "pipe": f"postconf -M 'dagent/unix=dagent unix - n n - - pipe user=kopano argv={DAGENT} $user'"
+            "; postconf virtual_transport=dagent dagent_destination_recipient_limit=1",
+    "mailbox_command": f"{LOCAL}; postconf 'mailbox_command={DAGENT} $USER'",
+    "forward": f"{LOCAL}; echo '\"|{DAGENT} test1\"' >/home/test1/.forward",
+}
+WITHOUT_FILTERS = "postconf -X pipe_delivery_status_filter local_delivery_status_filter"
+
+
+def send_without_database(node: Machine, changes: str) -> None:
+    """Send a message after a crash of the database, and wait for the first attempt."""
+    node.run("rm -f /home/test1/.forward")
+    node.run("sed -i '/^local_admin_users/d' /etc/kopano/server.cfg;"
+             " echo 'local_admin_users = root kopano test1' >>/etc/kopano/server.cfg")
+    start_postfix(node, changes)
+    node.serve("server")
+    send(node, "one@test")
+    wait_for("the first message", lambda: has(node, "one@test"))
+    node.kill_database()
+    send(node, "two@test")
+    wait_for("the attempt", lambda: log(node).count("status=") > 1)
+
+
+def test_dagent_as_a_command_bounces_without_the_filters(node: Machine) -> None:
+    send_without_database(node, f"{COMMANDS['pipe']}; {WITHOUT_FILTERS}")
+    assert "dsn=5.3.0, status=bounced (internal software error" in log(node)
+    assert node.answer("sh", "-c", f"echo | {DAGENT} -R test1@example.com")[0] == 75
+    node.run(f"kill -KILL {node.pids('server')[0]}")
+    wait_for("the end of the server", lambda: not node.pids("server"))
+    assert node.answer("sh", "-c", f"echo | {DAGENT} test1")[0] == 75
+
+
+@pytest.mark.parametrize("way, by_setup", [("pipe", False), *((way, True) for way in COMMANDS)])
+def test_dagent_as_a_command_defers_while_the_database_is_down(
+        node: Machine, way: str, by_setup: bool) -> None:
+    row, changes = programs.POSTFIX_TO_KOPANO, COMMANDS[way]
+    if by_setup:
+        changes += f"; {WITHOUT_FILTERS}; rm /etc/postfix/kopano-pipe-replies\n"
+        changes += f"({row.inspect}) | grep '^postfix-dagent '\n{row.configure}"
+    send_without_database(node, changes)
+    assert "dsn=4.3.0, status=deferred (internal software error" in log(node)
+    assert node.run(row.inspect) == ""
+    node.start_database()
+    node.run(f"kill -KILL {node.pids('server')[0]}; rm /var/log/kopano/server.log")
+    wait_for("the end of the server", lambda: not node.pids("server"))
+    node.serve("server")
+    node.run("postqueue -f")
+    wait_for("the message", lambda: has(node, "two@test"))
+    assert "status=bounced" not in log(node)

@@ -45,13 +45,17 @@ def test_common_stop_is_reported_unless_it_is_safe(mta, runs_commands, attribute
 
 @pytest.mark.parametrize(
     "server, is_active, is_reported",
-    [("cyrus", True, True), ("cyrus", False, False), ("dovecot", True, False)],
+    [
+        ("cyrus", True, True),
+        ("cyrus", False, False),
+        ("kopano", True, True),
+        ("dovecot", True, False),
+    ],
 )
-def test_cluster_made_by_hand_is_warned_of_cyrdeliver(monkeypatch, server, is_active, is_reported):
+def test_cluster_made_by_hand_is_warned_of_a_pipe(monkeypatch, server, is_active, is_reported):
     def inspect(machine, row):
-        return (
-            {row.settings[0].key: ["main.cf lacks it"]} if row is programs.POSTFIX_TO_CYRUS else {}
-        )
+        is_lacking = row in (programs.POSTFIX_TO_CYRUS, programs.POSTFIX_TO_KOPANO)
+        return {row.settings[0].key: ["main.cf lacks it"]} if is_lacking else {}
 
     monkeypatch.setattr(settings, "inspect", inspect)
     monkeypatch.setattr(settings, "postfix_runs_commands", lambda node: True)

@@ -28,16 +28,18 @@ from mailha.products import programs
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.products.dovecot.product import PRODUCT as DOVECOT
+from mailha.products.kopano.product import PRODUCT as KOPANO
 from mailha.services import contents, records
 from mailha.services.contents import MOUNTS_AGENT, SERVICES, Contents
 from mailha.site import messages, originals, settings, survey, unit_guards, units
 from mailha.site.docker import engine, limits
 from mailha.site.places import SYSTEM_DIRECTORIES
-from mailha.sync import node_identity, pause
+from mailha.sync import cluster, node_identity, pause
 
 MAX_LATE_FILES = 3
 
-_BY_HAND = "add it on both nodes; see 'Delivery through a pipe' in the manual's page site.md"
+_BY_HAND = ("add it on both nodes; in the manual, see 'Delivery through a pipe' in site.md, or for "
+            "Exim's acl_smtp_rcpt and hold_domains 'Mail waits meanwhile' in config-sync.md")
 
 
 @dataclass
@@ -134,9 +136,16 @@ def collect_by_hand(machine: Machine, cib: Cib) -> SiteFacts:
         facts.runs_commands = settings.postfix_runs_commands(local(machine))
     if any(map(DOVECOT.runs, active)):
         facts.bypasses_server = settings.delivers_without_dovecot(local(machine))
+    has_exim = any(resource.type.startswith("exim") for resource in all_resources(cib))
+    rows = []
     if any(map(CYRUS.runs, active)):
-        for row in (programs.POSTFIX_TO_CYRUS, programs.EXIM_TO_CYRUS):
-            facts.unmet.update(settings.inspect(machine, row))
+        rows += [programs.POSTFIX_TO_CYRUS, programs.EXIM_TO_CYRUS]
+    if any(map(KOPANO.runs, active)):
+        rows += [programs.POSTFIX_TO_KOPANO, programs.EXIM_TO_KOPANO]
+    if active and cluster.product_resources(cib) and has_exim:
+        rows.append(programs.EXIM_DEFERRAL)
+    for row in rows:
+        facts.unmet.update(settings.inspect(machine, row))
     return facts
 
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import fnmatch
 
-from mailha.products.programs.exim import EXIM, STANDBY_EXIM
+from mailha.products.programs.exim import EXIM, EXIM_DEFERRAL, STANDBY_EXIM
 from mailha.products.programs.others import (
     CYRUS,
     FAIL2BAN,
@@ -25,9 +25,11 @@ from mailha.products.programs.others import (
 )
 from mailha.products.programs.pipes import (
     EXIM_TO_CYRUS,
+    EXIM_TO_KOPANO,
     LDA_WITHOUT_LOOKUP,
     POSTFIX_COMMANDS,
     POSTFIX_TO_CYRUS,
+    POSTFIX_TO_KOPANO,
 )
 from mailha.products.programs.postfix import (
     CHANGE_RELAY_ORIGIN,
@@ -54,12 +56,15 @@ __all__ = [
     "CHANGE_RELAY_ORIGIN",
     "CONFIGURE_VARIABLES",
     "EXIM",
+    "EXIM_DEFERRAL",
     "EXIM_TO_CYRUS",
+    "EXIM_TO_KOPANO",
     "LDA_WITHOUT_LOOKUP",
     "Loss",
     "POSTFIX",
     "POSTFIX_COMMANDS",
     "POSTFIX_TO_CYRUS",
+    "POSTFIX_TO_KOPANO",
     "Program",
     "STANDBY_EXIM",
     "STANDBY_POSTFIX",
@@ -77,8 +82,11 @@ TABLE = (
     KOPANO,
     CYRUS,
     POSTFIX_TO_CYRUS,
+    POSTFIX_TO_KOPANO,
     EXIM,
+    EXIM_DEFERRAL,
     EXIM_TO_CYRUS,
+    EXIM_TO_KOPANO,
     REDIS,
     POSTGRESQL,
     FAIL2BAN,

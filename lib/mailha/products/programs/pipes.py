@@ -1,21 +1,25 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The rows for an MTA that delivers through a pipe to a command.
 
-While Cyrus is stopped, its deliver (cyrdeliver in Debian) exits with 78. Postfix and Exim treat
-that as a permanent error. Any script may call deliver, so each command counts that the
-administrator has given to the MTA.
+While Cyrus is stopped, its deliver (cyrdeliver in Debian) exits with 78. While Kopano's database is
+down, kopano-dagent exits with 70. Postfix and Exim treat both as permanent errors. Any script may
+call these programs, so each command counts that the administrator has given to the MTA.
 """
 
 from __future__ import annotations
+
+import os
+import shlex
+from typing import NamedTuple, Sequence
 
 from mailha.products.programs.exim import RELOAD_EXIM
 from mailha.products.programs.postfix import POSTFIX_FILES, RELOAD_POSTFIX
 from mailha.products.programs.row import Loss, Program, Setting
 
-_WHY = "If the MTA delivers with cyrdeliver, mail bounces while Cyrus is stopped or restarted."
-
 _MENTIONS = """\
-mentions_deliver() { grep -qsE '^[^#]*(cyrdeliver|cyrus[^ ]*/deliver)' "$@"; }
+mentions_deliver() {
+    grep -qsE --devices=skip '^[^#]*(cyrdeliver|cyrus[^ ]*/deliver|kopano-dagent)' "$@"
+}
 """
 
 _POSTFIX = (
@@ -24,7 +28,7 @@ _POSTFIX = (
 command_agents() {    # prints "local" and "pipe" if they run a command of the administrator
     postconf -h mail_version >/dev/null || return 0
     if postconf -h mailbox_command mailbox_command_maps | grep -q . ||
-        mentions_deliver /etc/aliases /etc/postfix/aliases; then
+        mentions_deliver /etc/aliases /etc/postfix/aliases /home/*/.forward; then
         echo local
     fi
     # The packages define these transports, which few sites use.
@@ -50,58 +54,97 @@ LDA_WITHOUT_LOOKUP = r"""
 """
 """A script that prints each command of the MTA that delivers even while Dovecot is stopped."""
 
-_TABLE = "/etc/postfix/cyrus-replies"
+_CYRUS_WHY = (
+    "If the MTA delivers with cyrdeliver, mail bounces while Cyrus is stopped or restarted."
+)
+_KOPANO_WHY = "If the MTA runs kopano-dagent as a command, mail bounces while the database is down."
+
+
+class _StatusFilter(NamedTuple):
+    """A table for Postfix's delivery status filters.
+
+    fault: when the command fails. sample: the status that Postfix then reports.
+    lines: the table's content.
+    """
+
+    path: str
+    fault: str
+    sample: str
+    lines: Sequence[str]
+
+    def setting(self, key: str, loss: Loss, why: str, agents: str = "command_agents") -> Setting:
+        """Return the setting. agents: a command that prints the delivery agents that need it."""
+        comment = f"# Made by 'mailha setup': defer mail while {self.fault}."
+        find = f"""\
+for agent in $({agents}); do
+    name=${{agent}}_delivery_status_filter
+    postmap -q {shlex.quote(self.sample)} \\
+        $(postconf -xh $name | tr , ' ') </dev/null 2>/dev/null | grep -q '^4' ||
+        lacks /etc/postfix/main.cf $name=regexp:{self.path}
+done"""
+        apply = f"""\
+printf '%s\\n' {shlex.join([comment, *self.lines])} >{self.path}
+own=$(postconf -xh ${{name%%=*}})
+case $own in *{self.path}*) ;; *) postconf -e "$name${{own:+, $own}}" ;; esac"""
+        return Setting(key, loss, why, find, apply)
+
+
+_CYRUS_FILTER = _StatusFilter(
+    "/etc/postfix/cyrus-replies",
+    fault="Cyrus is stopped",
+    sample="5.3.5 local configuration error. Command output: couldn't connect to lmtpd",
+    lines=(
+        r"/^5\.3\.5 (local configuration error.*)/ 4.3.5 $1",
+        r"/^5[.0-9]+ (.*connect to lmtpd.*)/ 4.3.0 $1",
+    ),
+)
+
+_KOPANO_FILTER = _StatusFilter(
+    "/etc/postfix/kopano-pipe-replies",
+    fault="Kopano's database is down",
+    sample="5.3.0 internal software error",
+    lines=(r"/^5\.3\.0 (internal software error.*)/ 4.3.0 $1",),
+)
 
 POSTFIX_TO_CYRUS = Program(
     agent="cyrus_imapd",
-    files=(*POSTFIX_FILES, _TABLE),
+    files=(*POSTFIX_FILES, _CYRUS_FILTER.path),
     begin=_POSTFIX,
+    settings=[_CYRUS_FILTER.setting("postfix-cyrdeliver", Loss.HARMFUL, _CYRUS_WHY)],
+    reload=RELOAD_POSTFIX,
+)
+
+POSTFIX_TO_KOPANO = Program(
+    agent="kopano_services",
+    files=(*POSTFIX_FILES, _KOPANO_FILTER.path),
+    begin=_POSTFIX
+    + """\
+unseen_agents() {    # Kopano has a script that writes a .forward for each new user, in any home
+    postconf -h mail_version >/dev/null 2>&1 || return 0
+    command_agents | grep -qx local || echo local
+}
+""",
     settings=[
-        Setting(
-            "postfix-cyrdeliver",
-            Loss.HARMFUL,
-            _WHY,
-            find=f"""\
-for agent in $(command_agents); do
-    name=${{agent}}_delivery_status_filter
-    postmap -q "5.3.5 local configuration error. Command output: couldn't connect to lmtpd" \\
-        $(postconf -xh $name | tr , ' ') </dev/null 2>/dev/null | grep -q '^4' ||
-        lacks /etc/postfix/main.cf $name=regexp:{_TABLE}
-done""",
-            apply=f"""\
-printf '%s\\n' "# Made by 'mailha setup': defer mail while Cyrus is stopped." \\
-    '/^5\\.3\\.5 (local configuration error.*)/ 4.3.5 $1' \\
-    '/^5[.0-9]+ (.*connect to lmtpd.*)/ 4.3.0 $1' >{_TABLE}
-own=$(postconf -xh ${{name%%=*}})
-case $own in *{_TABLE}*) ;; *) postconf -e "$name${{own:+, $own}}" ;; esac""",
-        )
+        _KOPANO_FILTER.setting("postfix-dagent", Loss.HARMFUL, _KOPANO_WHY),
+        _KOPANO_FILTER.setting("postfix-dagent-forward", Loss.MINOR, _KOPANO_WHY, "unseen_agents"),
     ],
     reload=RELOAD_POSTFIX,
 )
 
-EXIM_TO_CYRUS = Program(
-    agent="cyrus_imapd",
-    files=(
-        "/etc/exim4/exim4.conf.template",
-        "/etc/exim4/conf.d/transport/*",
-        "/etc/exim4/exim4.conf",
-        "/etc/exim/exim.conf",
-    ),
-    begin=_MENTIONS
-    + r"""exim=$(command -v exim4 || command -v exim) || exit 0
+_EXIM = r"""exim=$(command -v exim4 || command -v exim) || exit 0
 bouncing_transports() {    # prints NAME/temp_errors=VALUE, with the value that each one needs
-    $exim -bP transports | awk '
+    $exim -bP transports | awk -v code=$code '
         / transport:$/ { name = $1; is_pipe = 0; ignores = 0 }
         $0 == "driver = pipe" { is_pipe = 1 }
         $0 == "ignore_status" { ignores = 1 }
         $1 == "temp_errors" && is_pipe && !ignores {
             gsub(/[ \t]/, "")
-            if ($0 !~ /[=:](78|\*)(:|$)/) print name "/" $0 ":78"
+            if ($0 !~ "[=:](" code "|[*])(:|$)") print name "/" $0 ":" code
         }'
 }
 may_deliver() {    # TRANSPORT; the packages define three that few sites use
     case $1 in
-    address_pipe) mentions_deliver /etc/aliases && return ;;
+    address_pipe) mentions_deliver /etc/aliases /home/*/.forward && return ;;
     procmail_pipe) mentions_deliver /etc/procmailrc && return ;;
     maildrop_pipe) mentions_deliver /etc/maildroprc && return ;;
     *) return 0 ;;
@@ -119,18 +162,10 @@ source_of() {    # TRANSPORT
         echo /etc/exim4/exim4.conf.template
     fi
 }
-""",
-    settings=[
-        Setting(
-            "exim-cyrdeliver",
-            Loss.HARMFUL,
-            _WHY,
-            find="""\
-for option in $(bouncing_transports); do
-    ! may_deliver ${option%%/*} || lacks "$(source_of ${option%%/*})" $option
-done""",
-            # A router may have the same name, but has neither of the two options.
-            apply=r"""
+"""
+
+# A router may have the same name, but has neither of the two options.
+_ADD_TEMPORARY_ERROR = r"""
 start="[ \t]*${name%%/*}:[ \t]*\n" lines='(?:(?![ \t]*\w+:[ \t]*$).*\n)*?[ \t]*'
 edit "$file" change "($start${lines}temp_errors *=).*(?<!\\\\)" "\\1 ${name#*=}"
 edit "$file" change "$start(?!${lines}temp_errors)${lines}driver *= *pipe[ \t]*" \
@@ -138,8 +173,29 @@ edit "$file" change "$start(?!${lines}temp_errors)${lines}driver *= *pipe[ \t]*"
 ! command -v update-exim4.conf >/dev/null || update-exim4.conf
 ! bouncing_transports | grep -qxF "$name" ||
     echo "set 'temp_errors = ${name#*=}' in Exim's transport ${name%%/*}"
-""",
-        )
-    ],
-    reload=RELOAD_EXIM,
-)
+"""
+
+
+def _exim_row(agent: str, key: str, why: str, code: int) -> Program:
+    """Return the row that makes an exit code temporary in each pipe that may run the command."""
+    find = """\
+for option in $(bouncing_transports); do
+    ! may_deliver ${option%%/*} || lacks "$(source_of ${option%%/*})" $option
+done"""
+    return Program(
+        agent=agent,
+        files=(
+            "/etc/exim4/exim4.conf.template",
+            "/etc/exim4/conf.d/transport/*",
+            "/etc/exim4/exim4.conf",
+            "/etc/exim/exim.conf",
+        ),
+        begin=f"code={code}\n{_MENTIONS}{_EXIM}",
+        settings=[Setting(key, Loss.HARMFUL, why, find, _ADD_TEMPORARY_ERROR)],
+        reload=RELOAD_EXIM,
+    )
+
+
+EXIM_TO_CYRUS = _exim_row("cyrus_imapd", "exim-cyrdeliver", _CYRUS_WHY, os.EX_CONFIG)
+
+EXIM_TO_KOPANO = _exim_row("kopano_services", "exim-dagent", _KOPANO_WHY, os.EX_SOFTWARE)
