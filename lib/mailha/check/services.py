@@ -242,8 +242,8 @@ def _old_configuration(situation: Situation) -> Iterator[Finding]:
         for resource, record in facts.outdated.items():
             if node == active or node in situation.status.places.get(resource, ()):
                 yield Finding(catalog.OLD_CONFIGURATION, WARNING, record.describe(node),
-                              "Mail for a user who was added later is rejected, and old passwords "
-                              "and settings apply.", record.remedy(node))
+                              "Users who were added later get no mail yet, and old passwords and "
+                              "settings apply.", record.remedy(node))
 
 
 def _degraded(resource: Resource, failure: Failure) -> Finding:
