@@ -15,6 +15,7 @@ Cases and hazards are reported as "findings". The "witness" is Corosync's quorum
 
 reading              reads the configuration from a cluster or from files
 shell, pcs, crmsh    parse scripts and crmsh files without running them
+skipped, values      refuse the lines and the values that would be misread
 configuration        the model of the configuration; bundles and remote handle special cases
 absent               the nodes that are out of service at present
 agent_traits         what is known about resource agents

@@ -112,6 +112,7 @@ class ProvedConfiguration:
     nodes: the id of each node, by name.
     remotes: maps each guest node to its virtual machine resource, and each remote node to "".
     fencing: True if fencing is enabled.
+    may_fence: True unless fencing is certainly disabled, whatever the rules and invalid values.
     watchdog_nodes: the nodes that reset themselves when they lose the cluster (diskless SBD).
     levels: the fencing topology of each node, as lists.
     ignores_quorum: True if a node keeps running without quorum.
@@ -141,6 +142,7 @@ class ProvedConfiguration:
                          for name in bundles.unpack(configuration)]
         self.fencing_option = fencing_option(Cib(configuration))
         self.absent_nodes = absent.find(Cib(configuration))
+        self._use_lower_case()
         self._remove_temporary_settings()
         self._use_old_names()
         self._make_non_ocf_clones_anonymous()
@@ -154,7 +156,12 @@ class ProvedConfiguration:
         if limited:
             require_size(len(self.all_nodes), len(all_resources(self.model)))
         self.tie_breakers = quorum.tie_breakers(self.nodes)
-        self.fencing = not fencing_disabled(self.model)[0]
+        why_disabled, _ = fencing_disabled(self.model)
+        self.fencing = not why_disabled
+        self.may_fence = any(value is None or boolean(value) is not False
+                             for value in property_values(self.model, "stonith-enabled"))
+        if self.may_fence and why_disabled:
+            self.assumed.append(f"fencing stays as the scheduler sees it now, but {why_disabled}")
         self.watchdog_nodes = {name for name in self.machines if has_watchdog(self.model, name)}
         self.levels = {name: levels(self.model, remote.describe(self.model, name))
                        for name in self.all_nodes}
@@ -292,6 +299,14 @@ class ProvedConfiguration:
         if not self.quorum.known and self.needs_both_nodes \
                 and (self.devices or policy <= {"suicide", "fence"}):
             self.quorum = Quorum(two_node=False, wait_for_all=False, device_votes=1)
+
+    def _use_lower_case(self) -> None:
+        """Write in lower case the keywords that Pacemaker accepts in any case."""
+        for element in self._configuration.iter():
+            if element.tag == "op" and "on-fail" in element.attrib:
+                element.set("on-fail", element.attrib["on-fail"].lower())
+            elif element.tag == "nvpair" and element.get("name") in ("no-quorum-policy", "on-fail"):
+                element.set("value", element.get("value", "").lower())
 
     def _remove_temporary_settings(self) -> None:
         """Remove temporary settings such as standby and maintenance, and note each removal."""

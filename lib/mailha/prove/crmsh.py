@@ -8,13 +8,27 @@ import shlex
 from typing import Sequence
 
 from mailha.common import errors
-from mailha.prove.shell import Command
+from mailha.prove.shell import Command, invisible_character
 
 _SESSION_COMMANDS = ("commit", "end", "exit", "quit", "bye", "up", "verify", "configure", "show")
 """Commands in the input of "crm configure < FILE" that configure nothing."""
 
-_SET_STATEMENTS = ("property", "rsc_defaults", "op_defaults")
-"""Statements that "load" accepts only once, but a session any number of times; they are merged."""
+_SET_STATEMENTS = {"property": "cib-bootstrap-options", "rsc_defaults": "rsc-options",
+                   "op_defaults": "op-options"}
+"""The statements that fill a set of values, each with the default id of that set.
+
+"load" accepts each id only once, but a session any number of times; so those are merged.
+"""
+
+_CHANGE = re.compile(r"(resource|rsc) (stop|ban|move|migrate|(meta|param|utilization) \S+ "
+                     r"(set|delete))\b|node (attribute|utilization) \S+ (set|delete)\b")
+"""Matches the commands outside "configure" that change the configuration for good."""
+
+_OTHER_LEVELS = ("resource", "rsc", "node", "status", "cluster", "corosync", "cib", "cibstatus", "ra",
+                 "options", "history", "maintenance", "report", "sbd", "site", "verify", "help")
+"""The first words of the commands of crm, other than "configure"."""
+
+_VALUE_OPTIONS = ("-c", "--cib", "-D", "--display", "-H", "--history", "-o", "--opt")
 
 _OBSOLETE_PROPERTIES = ("default-resource-stickiness", "default-resource-failure-stickiness",
                         "default-migration-threshold", "default-action-timeout",
@@ -43,6 +57,15 @@ def is_configuration(text: str) -> bool:
     return _STATEMENT_START.search(text) is not None
 
 
+def require_visible(text: str) -> None:
+    """Raise errors.Failed for an invisible character outside of comments and quotes."""
+    unquoted = _COMMENT.sub(lambda match: "\n" * match[0].count("\n"), text)
+    for number, line in enumerate(unquoted.split("\n"), 1):
+        for character in line:
+            if not character.isprintable() and character not in "\t\r":
+                raise invisible_character(number, character)
+
+
 def without_comments(text: str) -> str:
     """Return the text of a crmsh file without the comments that follow its commands."""
     return _COMMENT.sub(lambda match: "" if match["comment"] else match[0], text)
@@ -64,7 +87,7 @@ def normalize(text: str) -> tuple[str, list[str]]:
         except ValueError:
             raise errors.Failed(f"unterminated quote in a '{first}' line") from None
         if words and "rule" not in words:
-            settings = sets.setdefault(first, {})
+            settings = sets.setdefault(_heading(first, words), {})
             for word in words:
                 name = word.partition("=")[0]
                 if name.endswith(":") or name == "$id":
@@ -80,16 +103,47 @@ def normalize(text: str) -> tuple[str, list[str]]:
                                      for name in sorted(dropped)]
 
 
+def _heading(statement: str, words: Sequence[str]) -> str:
+    """Return a statement with the id of its set. Pacemaker's choice of a value depends on it."""
+    name = _SET_STATEMENTS[statement]
+    if words[0].startswith("$id=") or words[0].endswith(":") and "=" not in words[0]:
+        name = words[0].removeprefix("$id=").removesuffix(":")
+    return statement if name == _SET_STATEMENTS[statement] else f"{statement} {name}:"
+
+
+def _arguments(command: Command) -> list[str]:
+    """Return the words after the options of crm itself. A later "-inf:" is a score."""
+    words = command.resolved_words()[1:]
+    while words and words[0].startswith("-"):
+        option = words.pop(0)
+        if option.partition("=")[0] in ("-f", "--file") and not command.body:
+            raise _other_file(command)
+        if option in _VALUE_OPTIONS:
+            words = words[1:]
+    return [word for word in words if word not in ("--force", "-F")]
+
+
+def _other_file(command: Command) -> errors.Failed:
+    return errors.Failed(f"line {command.line}: the script loads another file",
+                         remedy="specify that file instead")
+
+
 def from_script(commands: Sequence[Command]) -> str:
     """Return the input that the commands of a script pass to crmsh. Raises errors.Failed."""
     lines = []
     for command in commands:
-        words = [word for word in command.resolved_words()[1:] if not word.startswith("-")]
+        if command.words[1:] in (["--version"], ["--help"], ["-h"]):
+            continue
+        words = _arguments(command)
+        if words and "configure".startswith(words[0]) and words[0].startswith("con"):
+            words[0] = "configure"      # crm accepts an abbreviation
         if command.body:
             lines += [line for line in command.body.splitlines() if line.strip() != "configure"]
-        elif words[:1] == ["configure"] and words[1:2] == ["load"]:
-            raise errors.Failed(f"line {command.line}: the script loads another file",
-                                remedy="specify that file instead")
-        elif words[:1] == ["configure"] and words[1:]:
+        elif words in ([], ["configure"]) or words[:2] == ["configure", "load"]:
+            raise _other_file(command)
+        elif words[0] == "configure":
             lines.append(words[1] if len(words) == 2 else shlex.join(words[1:]))
+        elif words[0] not in _OTHER_LEVELS or _CHANGE.match(" ".join(words)):
+            raise errors.Failed(f"line {command.line}: cannot interpret 'crm {' '.join(words[:2])}'",
+                                remedy="write it as 'crm configure ...' in a copy of the script")
     return "\n".join(lines)

@@ -6,13 +6,15 @@
 
 from __future__ import annotations
 
+import difflib
 import re
-from typing import Callable, Sequence
+from typing import Callable, Collection, Mapping, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from mailha.common import errors
-from mailha.prove.shell import Command
+from mailha.prove.shell import UNKNOWN, Command
+from mailha.prove.values import CONSTRAINT, OPERATION, PROPERTIES
 
 _IGNORED_SUBJECTS = ("status", "config", "host", "auth", "acl", "alert", "client", "dr", "pcsd",
                      "quorum", "booth", "tag", "qdevice")
@@ -29,12 +31,35 @@ _PROVIDERS = {"drbd": "linbit", "ping": "pacemaker", "controld": "pacemaker", "r
 
 _ROLES = {"master": "Master", "promoted": "Master", "slave": "Slave", "unpromoted": "Slave",
           "started": "Started", "stopped": "Stopped"}
-_ADD_REMOTE_COMMANDS = (["node", "add-remote"], ["node", "add-guest"])
 _ACTIONS = ("start", "stop", "promote", "demote")
+_ORDER_WORDS = {"symmetrical": "symmetrical=true", "nonsymmetrical": "symmetrical=false"}
 _COMPARISONS = ("lt", "gt", "lte", "gte", "eq", "ne")
 _OPTIONS_WITH_VALUE = ("-f", "-u", "-p", "--name", "--corosync_conf", "--request-timeout",
                        "--group",
                        "--before", "--after")
+_FLAGS = """
+    --force --wait --debug --yes --all --full --disabled --enable --start --autocorrect --future
+    --no-default-ops --agent-validation --no-expire-check --no-strict --safe --brief --monitor
+    --no-stop --local --no-keys-sync --no-cluster-uuid --overwrite --skip-offline --promoted
+    --clone --master""".split()
+"""The other options of the commands that configure resources, in any version of pcs."""
+
+_CLUSTER_VERBS = """
+    auth start stop kill enable disable destroy cib cib-push cib-upgrade edit sync corosync reload
+    verify report uidgid authkey link pcsd-status standby unstandby quorum rename""".split()
+"""The verbs of "pcs cluster" that add no node."""
+
+_OPERATION_OPTIONS = {*OPERATION, "id", "name", "description", "interval-origin", "start-delay",
+                      "record-pending", "requires", "OCF_CHECK_LEVEL"}
+_CONSTRAINT_OPTIONS = {*CONSTRAINT, "id", "score-attribute", "node-attribute", "ticket", "node",
+                       "rsc", "rsc-pattern", "with-rsc", "first", "then", "rsc-instance",
+                       "with-rsc-instance", "first-instance", "then-instance"}
+
+_TYPOGRAPHIC_DASHES = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
+
+
+class _UnexpectedWord(Exception):
+    """pcs would refuse this word, or it has a meaning that is not simulated."""
 
 
 class _UnknownResource(Exception):
@@ -60,21 +85,23 @@ class CibBuilder:
     def run(self, command: Command) -> None:
         """Apply one pcs command. Raises errors.Failed, citing the command's line number."""
         if sets_property(command):
-            self._property(["=".join(command.words[2::2])])
+            self._property(["=".join(command.words[2::2])], is_forced=True)
             return
         options, words = _split_options(command.words[1:])
         if len(words) < 2 or words[0] in _IGNORED_SUBJECTS or words[1] in _IGNORED_VERBS \
-                or words[0] == "cluster" and words[1] != "setup" \
-                and words[1:3] not in _ADD_REMOTE_COMMANDS:
+                or words[0] == "cluster" and words[1] in _CLUSTER_VERBS:
             if words[:2] == ["quorum", "device"]:
                 self.notes.append("there is no quorum device (--corosync FILE reads it)")
+            elif words[:2] == ["quorum", "update"]:
+                self.notes.append("'pcs quorum update' is omitted (--corosync FILE reads it)")
             return
         options.pop("-f", None)
         self.unknown |= command._replace(words=[*words, *options.values()]).unknown()
         subject, verb, *rest = command._replace(words=words).resolved_words()
         try:
+            _require_known_words(words, options)
             if subject == "property":
-                self._property(words[1:])
+                self._property(words[1:], is_forced="--force" in options)
             elif subject == "stonith" and verb == "level":
                 self._level(rest)
             elif subject in ("resource", "stonith"):
@@ -84,11 +111,18 @@ class CibBuilder:
             elif subject == "node":
                 self._node(verb, rest)
             elif subject == "cluster" and verb == "node":
-                self._remote(rest[0], rest[1:])
-            elif subject == "cluster":
+                self._add_node(rest[0], rest[1:])
+            elif subject == "cluster" and verb == "setup":
                 self._setup(rest, has_name_option="--name" in options)
             else:
                 raise LookupError
+        except _UnexpectedWord as error:
+            word = errors.printable(str(error).replace(UNKNOWN, "")[:40])
+            remedy = "correct it; a value needs the form NAME=VALUE, and spaces in it need quotes"
+            if word.startswith(_TYPOGRAPHIC_DASHES):
+                remedy = "replace its typographic dash with '--' or '-'"
+            raise errors.Failed(f"line {command.line}: unexpected word '{word}' in "
+                                f"'pcs {subject} {verb}'", remedy=remedy) from None
         except _UnknownResource as error:
             raise errors.Failed(f"line {command.line}: the resource {error} does not exist",
                                 remedy="if another configuration defines it, "
@@ -121,16 +155,20 @@ class CibBuilder:
 
     # The pcs subcommands. Most methods are named after the subcommand that they apply.
 
-    def _property(self, words: list[str]) -> None:
-        if words[0] in ("set", "unset"):
-            names = [word for word in words[1:] if "=" not in word] if words[0] == "unset" else []
-            words = words[1:]
-            for name in names:
-                self._set_attributes(_child(self._configuration, "crm_config"),
-                                     "cluster_property_set",
-                                     "cib-bootstrap-options", {name: ""})
+    def _property(self, words: list[str], *, is_forced: bool) -> None:
+        if words[0] == "unset":
+            values = dict.fromkeys(words[1:], "")
+        elif words[0] == "defaults":
+            return
+        else:
+            values = _parse_assignments(words[1:] if words[0] == "set" else words)
+        for name in values:
+            # pcs refuses each unknown name, but the names differ between releases.
+            is_similar = difflib.get_close_matches(name.lower(), PROPERTIES, cutoff=0.9)
+            if is_similar and name not in PROPERTIES and not is_forced:
+                raise _UnexpectedWord(name)
         self._set_attributes(_child(self._configuration, "crm_config"), "cluster_property_set",
-                             "cib-bootstrap-options", _parse_assignments(words))
+                             "cib-bootstrap-options", values)
 
     def _setup(self, words: list[str], *, has_name_option: bool) -> None:
         """Add the nodes of a new cluster.
@@ -145,9 +183,14 @@ class CibBuilder:
                 names.append(word.partition(",")[0])
         self.add_nodes(names)
 
-    def _remote(self, verb: str, words: list[str]) -> None:
-        """Add a remote node or a guest node."""
+    def _add_node(self, verb: str, words: list[str]) -> None:
+        """Add a full member, a remote node or a guest node."""
         name, *rest = words
+        if verb == "add":
+            self.add_nodes([name.partition(",")[0]])
+            return
+        if verb not in ("add-guest", "add-remote"):
+            raise LookupError
         if verb == "add-guest":
             self._set_attributes(self._find(rest[0]), "meta_attributes",
                                  f"{rest[0]}-meta_attributes",
@@ -163,6 +206,8 @@ class CibBuilder:
         for word in words:
             if word in ("container", "network", "port-map", "storage-map", "meta"):
                 part = parts.setdefault(word, [])
+            elif not parts:
+                raise _UnexpectedWord(word)
             else:
                 part.append(word)
         kind, *options = parts["container"]
@@ -202,8 +247,10 @@ class CibBuilder:
         elif verb in ("meta", "update", "utilization"):
             element = self._find(words[0])
             default = {"meta": "meta", "update": "", "utilization": "utilization"}[verb]
-            self._configure(element,
-                            _split_sections([default, *words[1:]] if default else words[1:]))
+            sections = _split_sections([default, *words[1:]] if default else words[1:])
+            for unread in sections.keys() - {"", "meta", "op", "utilization"}:
+                raise _UnexpectedWord(unread)
+            self._configure(element, sections, is_update=True)
         elif verb in ("disable", "enable"):
             for name in words:
                 self._set_attributes(self._find(name), "meta_attributes", f"{name}-meta_attributes",
@@ -216,7 +263,7 @@ class CibBuilder:
 
     def _create(self, subject: str, words: list[str], options: dict[str, str]) -> None:
         name, agent, *rest = words
-        if name in self._ids:
+        if name in self._ids or "=" in name + agent:
             raise ValueError
         standard, _, kind = agent.rpartition(":")
         attributes = {"id": name, "class": "stonith", "type": agent}
@@ -235,6 +282,9 @@ class CibBuilder:
         if "--disabled" in options:
             self._set_attributes(primitive, "meta_attributes", f"{name}-meta_attributes",
                                  {"target-role": "Stopped"})
+        for keyword in ("group", "bundle"):
+            for extra in sections.get(keyword, [])[1:]:
+                raise _UnexpectedWord(extra)
         group = options.get("--group") or next(iter(sections.get("group", [])), "")
         if group:
             self._group(group, [name], options)
@@ -242,11 +292,15 @@ class CibBuilder:
             self._parent(primitive).remove(primitive)
             self._find(sections["bundle"][0]).append(primitive)
         for section in ("clone", "promotable", "master"):
-            if section in sections or f"--{section}" in options:
+            if section in sections:
                 self._clone(name, sections.get(section, []), promotable=section != "clone")
 
-    def _configure(self, element: Element, sections: dict[str, list[str]]) -> None:
-        """Set the parameters, operations and attributes of a resource, group or clone."""
+    def _configure(self, element: Element, sections: dict[str, list[str]], *,
+                   is_update: bool = False) -> None:
+        """Set the parameters, operations and attributes of a resource, group or clone.
+
+        is_update: True if an operation replaces the first one with its name and role.
+        """
         name = element.get("id")
         inner = element.find(".//primitive") if element.tag == "clone" else element
         for section, tag in (("", "instance_attributes"), ("meta", "meta_attributes"),
@@ -255,18 +309,14 @@ class CibBuilder:
             if sections.get(section):
                 self._set_attributes(owner, tag, f"{name}-{tag}",
                                      _parse_assignments(sections[section]))
-        operation, values = "", {}
-        for word in [*sections.get("op", []), ""]:
-            if "=" in word:
-                values.update(_parse_assignments([word]))
-                continue
-            if operation and operation not in ("add", "remove"):
-                self._add_operation(element, operation, values)
-            operation, values = word, {}
+        for operation, values in _split_operations(sections.get("op", [])):
+            if not values:
+                raise _UnexpectedWord(operation)
+            if is_update:
+                _remove_first_operation(element, operation, values.get("role"))
+            self._add_operation(element, operation, values)
 
     def _add_operation(self, element: Element, name: str, values: dict[str, str]) -> None:
-        if values.get("role", "").lower() in _ROLES:
-            values["role"] = _ROLES[values["role"].lower()]
         values.setdefault("interval", "60s" if name == "monitor" else "0s")
         ElementTree.SubElement(_child(element, "operations"), "op", {
             "id": self._unique_id(f"{element.get('id')}-{name}-interval-{values['interval']}"),
@@ -275,9 +325,11 @@ class CibBuilder:
     def _clone(self, name: str, words: list[str], *, promotable: bool) -> None:
         """Put a resource or group into a clone."""
         element = self._find(name)
-        ids = [word for word in words if "=" not in word and word != "meta"]
+        words, clone_id = [word for word in words if word != "meta"], f"{name}-clone"
+        if words and "=" not in words[0]:
+            clone_id = words.pop(0)
         place = self._parent(element)
-        clone = Element("clone", id=self._unique_id(ids[0] if ids else f"{name}-clone"))
+        clone = Element("clone", id=self._unique_id(clone_id))
         place.insert(list(place).index(element), clone)
         place.remove(element)
         clone.append(element)
@@ -304,11 +356,14 @@ class CibBuilder:
         section, set_id = "rsc_defaults", "rsc_defaults-meta_attributes"
         if verb == "op":
             if words[0] == "add":           # RESOURCE OPERATION ...
-                self._configure(self._find(words[1]), {"op": words[2:]})
+                [(operation, values)] = _split_operations(words[2:])
+                self._add_operation(self._find(words[1]), operation, values)
                 return
             if words[0] in ("remove", "delete"):
                 self._remove_operation(words[1], words[2])
                 return
+            if words[0] != "defaults":
+                raise LookupError
             section, set_id, words = "op_defaults", "op_defaults-meta_attributes", words[1:]
         if words and words[0] == "update":
             words = words[1:]
@@ -329,10 +384,10 @@ class CibBuilder:
         if words[0] != "add":
             raise LookupError
         index, target, *devices = words[1:]
-        names = ",".join(word for word in devices if "=" not in word)
+        names = ",".join(word for word in devices if not word.startswith("id="))
+        level_id = self._unique_id(re.sub(r"[^\w.-]", "-", f"fl-{target}-{index}"))
         ElementTree.SubElement(_child(self._configuration, "fencing-topology"), "fencing-level", {
-            "id": self._unique_id(f"fl-{target}-{index}"), "target": target, "index": index,
-            "devices": names})
+            "id": level_id, **_level_target(target), "index": index, "devices": names})
 
     def _constraint(self, verb: str, words: list[str]) -> None:
         handlers: dict[str, Callable[[list[str]], None]] = {
@@ -343,6 +398,7 @@ class CibBuilder:
     def _location(self, words: list[str]) -> None:
         if words[0] == "add":       # NAME RESOURCE NODE SCORE
             name, resource, node, score, *rest = words[1:]
+            score = score.removeprefix("score=")
             self._add_constraint("rsc_location", name, {
                 **_resource_attribute(resource), "node": node, "score": score,
                 **_parse_assignments(rest)})
@@ -380,7 +436,10 @@ class CibBuilder:
         for part in re.split(" (?:and|or) ", " ".join(words)):
             condition = part.split()
             expression = {"id": self._unique_id(f"{rule.get('id')}-expr")}
-            if condition[0] in ("defined", "not_defined"):
+            is_unary = condition[0] in ("defined", "not_defined")
+            for extra in condition[2 if is_unary else 4:]:
+                raise _UnexpectedWord(extra)
+            if is_unary:
                 expression.update(operation=condition[0], attribute=condition[1])
             else:
                 if condition[1] not in _COMPARISONS:
@@ -388,6 +447,8 @@ class CibBuilder:
                 expression.update(attribute=condition[0], operation=condition[1],
                                   value=condition[-1])
                 if len(condition) > 3:
+                    if condition[2] not in ("string", "integer", "number", "version"):
+                        raise _UnexpectedWord(condition[2])
                     expression["type"] = condition[2]
             ElementTree.SubElement(rule, "expression", expression)
 
@@ -407,8 +468,10 @@ class CibBuilder:
                 attributes[f"{side}rsc-role"] = _ROLES[part[0].lower()]
                 part = part[1:]
             attributes[f"{side}rsc"] = part[0]
-            for word in part[1:]:
-                attributes.update(_parse_assignments([word]) if "=" in word else {"score": word})
+            rest = part[1:]
+            if rest and "=" not in rest[0]:
+                attributes["score"] = rest.pop(0)
+            attributes.update(_parse_assignments(rest))
         for role in ("rsc-role", "with-rsc-role"):
             if role in attributes:
                 attributes[role] = _ROLES[attributes[role].lower()]
@@ -428,15 +491,18 @@ class CibBuilder:
                 attributes[f"{side}-action"] = part[0]
                 part = part[1:]
             attributes[side] = part[0]
-            attributes.update(_parse_assignments(part[1:]))
+            options = [_ORDER_WORDS.get(word, word) for word in part[1:]]
+            attributes.update(_parse_assignments(options))
         self._add_constraint("rsc_order", f"order-{attributes['first']}-{attributes['then']}",
                              attributes)
 
     def _ticket(self, words: list[str]) -> None:
         words = words[1:] if words[0] == "add" else words
         ticket, *rest = words
-        attributes = {"ticket": ticket, **_parse_assignments(rest)}
-        names = [word for word in rest if "=" not in word]
+        names, options = _split_names(rest)
+        if ticket == "set" or len(names) > 2:
+            raise LookupError
+        attributes = {"ticket": ticket, **options}
         if len(names) > 1:
             attributes["rsc-role"] = _ROLES[names[0].lower()]
         self._add_constraint("rsc_ticket", f"ticket-{ticket}-{names[-1]}",
@@ -446,22 +512,22 @@ class CibBuilder:
         """Add a constraint over sets: set A B [options] set C [options] [setoptions options]."""
         text = "\n".join(words)
         text, _, options = text.partition("\nsetoptions\n")
-        constraint = self._add_constraint(tag, f"{tag}-set",
-                                          {**attributes, **_parse_assignments(options.split("\n"))})
+        constraint = self._add_constraint(
+            tag, f"{tag}-set", {**attributes, **_parse_assignments(options.splitlines())})
         for part in text.split("\nset\n"):
-            members = part.removeprefix("set\n").split("\n")
-            set_options = _parse_assignments(members)
+            members, set_options = _split_names(part.removeprefix("set\n").split("\n"))
+            _require_names(set_options, _CONSTRAINT_OPTIONS)
             if "role" in set_options:
                 set_options["role"] = _ROLES[set_options["role"].lower()]
             resource_set = ElementTree.SubElement(constraint, "resource_set", {
                 "id": self._unique_id(f"{constraint.get('id')}-set"), **set_options})
             for member in members:
-                if "=" not in member:
-                    ElementTree.SubElement(resource_set, "resource_ref", id=member)
+                ElementTree.SubElement(resource_set, "resource_ref", id=member)
 
     # The CIB
 
     def _add_constraint(self, tag: str, name: str, attributes: dict[str, str]) -> Element:
+        _require_names(attributes, _CONSTRAINT_OPTIONS)
         name = attributes.pop("id", "") or name
         return ElementTree.SubElement(_child(self._configuration, "constraints"), tag, {
             "id": self._unique_id(re.sub(r"[^\w.-]", "-", name)), **attributes})
@@ -534,8 +600,13 @@ def _split_options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     rest = list(words)
     while rest:
         word = rest.pop(0)
+        if word == "--":        # a negative score may follow
+            others += rest
+            break
         if word in _OPTIONS_WITH_VALUE:
             options[word] = rest.pop(0) if rest else ""
+        elif word in ("--clone", "--master") and "create" in others:
+            others.append(word[2:])     # in pcs 0.9, the options of the clone follow
         elif word.startswith("--"):
             name, _, value = word.partition("=")
             options[name] = value
@@ -558,9 +629,81 @@ def _split_sections(words: Sequence[str]) -> dict[str, list[str]]:
 
 
 def _parse_assignments(words: Sequence[str]) -> dict[str, str]:
-    """Return the words of the form NAME=VALUE as a dictionary. Other words are skipped."""
-    return {name: value for word in words if "=" in word
-            for name, _, value in [word.partition("=")]}
+    """Return words of the form NAME=VALUE as a dictionary. Raises _UnexpectedWord for another."""
+    values = {}
+    for word in words:
+        name, equals, value = word.partition("=")
+        if not name or not equals:
+            raise _UnexpectedWord(word)
+        if values.setdefault(name, value) != value:
+            raise _UnexpectedWord(f"{name}=")       # pcs refuses two values
+    return values
+
+
+def _split_names(words: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """Return the words without "=", and the others as a dictionary."""
+    names = [word for word in words if "=" not in word]
+    return names, _parse_assignments([word for word in words if "=" in word])
+
+
+def _require_names(values: Mapping[str, str], known: Collection[str]) -> None:
+    for name in values:
+        if name not in known:
+            raise _UnexpectedWord(f"{name}=")
+
+
+def _require_known_words(words: Sequence[str], options: Mapping[str, str]) -> None:
+    """Raise _UnexpectedWord for an unknown option, or for one that has lost a dash."""
+    for word in words:
+        has_lost_dash = word.startswith("-") and f"-{word}" in (*_FLAGS, *_OPTIONS_WITH_VALUE)
+        if has_lost_dash or word.startswith(_TYPOGRAPHIC_DASHES):
+            raise _UnexpectedWord(word.partition("=")[0])
+    if words[0] == "cluster":
+        return      # old versions have an option for each setting of Corosync
+    for option, value in options.items():
+        is_known = option in _FLAGS or option in _OPTIONS_WITH_VALUE and value
+        if not is_known:
+            raise _UnexpectedWord(option)
+
+
+def _split_operations(words: Sequence[str]) -> list[tuple[str, dict[str, str]]]:
+    """Return the name and the options of each operation. Raises _UnexpectedWord."""
+    parts: list[list[str]] = []
+    for word in words:
+        if "=" not in word:
+            parts.append([word])
+        elif parts:
+            parts[-1].append(word)
+        else:
+            raise _UnexpectedWord(word)
+    operations = []
+    for name, *options in parts:
+        values = _parse_assignments(options)
+        _require_names(values, _OPERATION_OPTIONS)
+        if values.get("role", "").lower() in _ROLES:
+            values["role"] = _ROLES[values["role"].lower()]
+        operations.append((name, values))
+    return operations
+
+
+def _remove_first_operation(resource: Element, name: str, role: str | None) -> None:
+    for parent in resource.iterfind("operations"):
+        for operation in parent:
+            old_role = operation.get("role")
+            if operation.get("name") == name and _ROLES.get(str(old_role).lower()) == role:
+                parent.remove(operation)
+                return
+
+
+def _level_target(target: str) -> dict[str, str]:
+    """Return the attributes of a fencing level that select its nodes."""
+    kind, _, value = target.partition("%")
+    if kind == "regexp" and value:
+        return {"target-pattern": value}
+    if kind == "attrib" and value:
+        name, wanted = value.split("=", 1)
+        return {"target-attribute": name, "target-value": wanted}
+    return {"target": target.removeprefix("node%")}
 
 
 def _resource_attribute(resource: str) -> dict[str, str]:

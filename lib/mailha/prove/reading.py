@@ -22,7 +22,7 @@ from mailha.cluster.cib import document
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors, text_files
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
-from mailha.prove import absent, crmsh, pcs, shell
+from mailha.prove import absent, crmsh, pcs, shell, skipped, values
 from mailha.prove.configuration import require_size
 
 MAX_SIZE = 8 << 20
@@ -103,7 +103,11 @@ def read_cluster(children: Children, paths: Sequence[str], corosync: str | None
                 raise
         else:
             settings = quorum.parse(text_files.decode(data))
-    return read(children, *paths) if paths else Draft(read_running(children), []), settings
+    if paths:
+        return read(children, *paths), settings
+    cib = read_running(children)
+    values.require_valid(cib)
+    return Draft(cib, []), settings
 
 
 def read(children: Children, *paths: str) -> Draft:
@@ -151,6 +155,8 @@ def read(children: Children, *paths: str) -> Draft:
         elif not crmsh.is_configuration(text):
             raise errors.Failed(f"{path} is not a configuration: expected a CIB in XML, a file for "
                                 "crmsh, or a script with pcs or crm commands")
+        else:
+            crmsh.require_visible(text)
         if text.strip() or not is_script:
             text, dropped = crmsh.normalize(text)
             require_size(*(len(re.findall(rf"^[ \t]*{word}\s", text, re.MULTILINE))
@@ -158,6 +164,7 @@ def read(children: Children, *paths: str) -> Draft:
             notes += dropped
             cib = _load_with_crmsh(children, path, text.encode(), cib)
     assert cib is not None
+    values.require_valid(cib)
     return Draft(cib, notes, warnings)
 
 
@@ -182,10 +189,14 @@ def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
 
     The script is never run, because it would change the running cluster.
     """
+    skipped.require_no_substitution(text)
     by_program: dict[str, list[shell.Command]] = {"pcs": [], "crm": []}
     for command in shell.commands(text):
         program = "pcs" if pcs.sets_property(command) else os.path.basename(command.words[0])
-        by_program.get(program, []).append(command)
+        if program in by_program:
+            by_program[program].append(command)
+        else:
+            skipped.require_harmless(command)
     if not any(by_program.values()):
         raise errors.Failed(f"{path} contains no pcs or crm command")
     builder = pcs.CibBuilder(cib)
@@ -195,7 +206,7 @@ def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
     for command in by_program["pcs"]:
         builder.run(command)
     builder.finish()
-    notes += builder.notes
+    notes += builder.notes + skipped.notes(text)
     unknown = sorted(builder.unknown.union(*(command.unknown() for command in by_program["crm"])))
     if unknown:
         notes.append(f"the script does not set {', '.join(unknown)}, so the names are used as "

@@ -27,7 +27,7 @@ def check(configuration: ProvedConfiguration, start: World, ignored: Sequence[st
                          configuration.resources.keys() & set(re.findall(r"[\w.-]+", text))))
     yield from _find_active_twice(configuration, start)
     yield from missing_constraints.check(configuration)
-    if configuration.fencing:
+    if configuration.may_fence:
         yield from fence_devices.check(configuration)
     for (name, node), constraint in sorted(configuration.forbidden.items()):
         if constraint.startswith(("cli-ban-", "cli-standby-")):

@@ -27,6 +27,7 @@ _PIECE = re.compile(
 _PIECE_IN_QUOTES = re.compile(
     r"""\\(?P<escaped>[$`"\\\n]) |""" + _VARIABLE + r"""| (?P<plain>\\|\$|[^\\$`]+)""",
     re.VERBOSE | re.DOTALL)
+_ZERO_WIDTH = re.compile("[\u00ad\u200b\u2060\ufeff]")
 _LINE_END = re.compile(r"[ \t]*(#.*)?\n")
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL)
 
@@ -104,6 +105,12 @@ def commands(script: str) -> list[Command]:
     return reader.commands
 
 
+def invisible_character(line: int, character: str) -> errors.Failed:
+    """Return the error for a character that was pasted from a web page, and cannot be seen."""
+    return errors.Failed(f"line {line}: unexpected invisible character U+{ord(character):04X}",
+                         remedy="type the line again")
+
+
 def _tokens(script: str) -> Iterator[_Token]:
     """Yield the words and operators of a script, without redirections and their targets."""
     position, line, redirection = 0, 1, ""
@@ -139,10 +146,11 @@ def _tokens(script: str) -> Iterator[_Token]:
         while piece := _PIECE.match(script, position):
             position = piece.end()
         if position == start and not script[position].isprintable():
-            raise errors.Failed(f"line {line}: unexpected invisible character "
-                                f"U+{ord(script[position]):04X}", remedy="type the line again")
+            raise invisible_character(line, script[position])
         if position == start:
             raise errors.Failed(f"line {line}: unterminated quote")
+        if hidden := _ZERO_WIDTH.search(script, start, position):
+            raise invisible_character(line, hidden[0])
         if script[start:position] in ("\\ ", "\\\t") and _LINE_END.match(script, position):
             raise errors.Failed(f"line {line}: a space follows the backslash, so the command does "
                                 "not continue on the next line",
