@@ -3,15 +3,18 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Iterable, Iterator, Mapping, Sequence
 
-from mailha.cluster.cib import Cib
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
+from mailha.products import unsynced
 from mailha.products.mariadb.data_directory import WRONG_DIRECTORY
 from mailha.products.product import Product
+from mailha.services import contents
 from mailha.services.validation import START_FAILS
 
 
@@ -26,7 +29,20 @@ def collect(machine: Machine, cib: Cib | None, products: Iterable[Product],
         with errors.recorded_in(unknown):
             dangers += [[f"{product.name} has {setting}", damage, remedy]
                         for setting, damage, remedy in product.dangers(machine, cib)]
+    resources = all_resources(cib) if cib else []
+    files = [resource.value("imapd_conf") for resource in resources]
+    for row in unsynced.used_by(_programs(machine, resources)) if cib else unsynced.TABLE:
+        with errors.recorded_in(unknown):
+            dangers += map(list, unsynced.find(machine, row, list(filter(None, files))))
     return dangers
+
+
+def _programs(machine: Machine, resources: Sequence[Resource]) -> list[str]:
+    """Return the resource agents of the cluster, and the units of its site."""
+    names = [resource.type for resource in resources]
+    with contextlib.suppress(errors.MailhaError):  # a cluster that was made by hand has no list
+        names += [unit.name for unit in contents.read(machine).units]
+    return names
 
 
 def find_problems(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:

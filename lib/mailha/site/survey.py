@@ -15,6 +15,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
+from mailha.products import unsynced
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, without_included
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.agent import DEFAULT_QUEUE
@@ -143,6 +144,8 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         system_users=bool(server and server.accounts(machine, TIMEOUT).system)
         or bool(title) and not server and not is_docker, with_docker=is_docker,
         of_server=server.prepares if server else ())
+    if strict:
+        unsynced.require_none(machine, [unit.name for unit in site.units])
     if only_inventory:
         return SiteSurvey(site)
     names = {*site.related, *_unit_files(machine, chosen)}

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from typing import Collection, Sequence
 
-from mailha.cluster.cib import Cib, Resource
+from mailha.cluster.cib import Resource
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
@@ -16,7 +16,6 @@ from mailha.products.dovecot.doveconf import Settings
 from mailha.products.dovecot.mail_store import DovecotStore
 from mailha.products.dovecot.mailserver import disk_of
 from mailha.products.dovecot.profile import NAME, SERVICE
-from mailha.products.dovecot.validation import dangers
 from mailha.products.mail_store import MailStore
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.product import Accounts, ManagedResource, Product
@@ -43,11 +42,6 @@ class DovecotProduct(Product):
         drivers = {passdb["driver"] or passdb.name
                    for passdb in _settings(machine, timeout).all.below("passdb")}
         return Accounts(system=bool(drivers & {"pam", "passwd", "shadow"}))
-
-    def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
-        """Return the settings that can cause mail to be lost."""
-        return [(setting, damage, "remove it from Dovecot's configuration")
-                for setting, damage in dangers(_settings(machine, TIMEOUT))]
 
     def mail_stores(self, machine: Machine, resources: Sequence[Resource],
                     restored: Collection[str]) -> Sequence[MailStore]:

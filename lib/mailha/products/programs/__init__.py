@@ -20,7 +20,6 @@ from mailha.products.programs.others import (
     FAIL2BAN,
     IREDAPD,
     OTHER_MTAS,
-    POSTGRESQL,
     REDIS,
 )
 from mailha.products.programs.pipes import (
@@ -80,7 +79,6 @@ TABLE = (
     EXIM,
     EXIM_TO_CYRUS,
     REDIS,
-    POSTGRESQL,
     FAIL2BAN,
     IREDAPD,
     OTHER_MTAS,

@@ -67,14 +67,6 @@ fi
 """,
 )
 
-POSTGRESQL = Program(
-    units=("postgresql*.service",),
-    end="""\
-[ "$(runuser -u postgres -- psql -Atc 'show fsync' 2>/dev/null)" != off ] ||
-    echo "PostgreSQL has fsync = off, so a power cut can destroy its data"
-""",
-)
-
 _JAIL_DEFAULTS = "/etc/fail2ban/paths-overrides.local"
 """fail2ban reads this file before jail.conf, so its value never hides the administrator's."""
 _JAILS = [f"/etc/fail2ban/jail.{name}" for name in ("conf", "local", "d/*.conf", "d/*.local")]
