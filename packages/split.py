@@ -32,6 +32,7 @@ OTHER_FILES = (
     (FENCE, "*/fence_*"),
     (TOOL, "*site-mounts* *site-services* *address-command* */mailha-address@.service"),
     (TOOL, "*/mailha-alert* */mailha-prove.* */mailha-status.* */mailha-why.* */mailha-watch.*"),
+    (TOOL, "*/mailha-closed-ports.service"),
     (TOOL, "*/mailha-exim.service */sbd.service.d/* */needrestart/*"),
     (RESOURCE, "*"),
 )

@@ -1,20 +1,25 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Closed ports and the DNS records of outgoing mail, with real firewalls and a real name server."""
 
+import json
 import os
 
 import pytest
 from two_machines import ADDRESS, AGENTS, LIBRARY
 
+from mailha.check.ports import PortFacts, find_problems
+from mailha.common import errors
 from mailha.products import programs
 from mailha.services import contents
 from mailha.site import closed_ports, observation, senders
+from mailha.steps import private_ports
 from mailha.tasks.setup.steps import baseline, incoming, ports, program_settings
 from mailserver import recipe
 from twonode import layer
 from twonode.pair import INTERFACE, NETWORK
 
 OFFICE = "203.0.113.0/25"
+STRANGER, STRANGER6, ALICE6, BOB6 = f"{NETWORK}.77", "2001:db8::77", "2001:db8::11", "2001:db8::12"
 PORTS = (25, 143, 993, 4190)
 SERVICES = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mail_site_services {AGENTS}/site-services"
 
@@ -62,10 +67,57 @@ def pair(machines):
     return planned
 
 
-def listen(host):
-    host.sh(f"""python3 -c "import os, signal, socket
-servers = [socket.create_server(('', port)) for port in {PORTS}]
+def exposed(pair):
+    return private_ports.exposed(pair, pair.active, is_single=True)
+
+
+def listen(host, numbers=PORTS, prefix=""):
+    host.sh(f"""{prefix} python3 -c "import os, signal, socket
+servers = [socket.create_server(('', port), family=socket.AF_INET6, dualstack_ipv6=True)
+           for port in {numbers}]
 os.fork() or signal.pause()" >/dev/null 2>&1""")
+
+
+def reached(host, source, target, numbers=(143, 993), prefix=""):
+    """Return the ports that accept a connection from one address of a machine."""
+    return json.loads(host.sh(f"""{prefix} python3 -c "import socket
+def accepts(port):
+    try:
+        return socket.create_connection(('{target}', port), 2, ('{source}', 0))
+    except OSError:
+        return False
+print(list(filter(accepts, {numbers})))" """))
+
+
+def findings(machines, pair, active="bob"):
+    """Return what `mailha check` says about the ports."""
+    facts = {}
+    for host in machines.hosts:
+        host.write(contents.FILE, pair.site.contents.to_json())
+        facts[host.name] = PortFacts(**json.loads(host.sh(f"""cd {LIBRARY}/..; python3 -c "
+import dataclasses, json
+from mailha.check.ports import Machine, collect
+from mailha.services.contents import read
+facts = collect(Machine(), read(Machine()), is_active={host.name == active})
+print(json.dumps(dataclasses.asdict(facts)))" """)))
+    return [finding.found for finding in find_problems(facts, [active])]
+
+
+def add_addresses(host, *addresses, interface=INTERFACE):
+    for address in addresses:
+        suffix = "64 nodad" if ":" in address else "24"
+        host.sh(f"ip address add dev {interface} {address}/{suffix}")
+
+
+def add_inner_network(host, interface, network):
+    """Connect a machine with the address .1 to a client with .2. Return the client's prefix."""
+    host.sh(f"""unshare --net sh -c 'echo $$ >/run/{interface}; exec sleep 600' >/dev/null 2>&1 &
+until [ -s /run/{interface} ]; do :; done; client=$(cat /run/{interface})
+ip link add {interface} up type veth peer name client netns $client
+ip address add {network}.1/24 dev {interface}
+nsenter -n -t $client sh -ec 'ip link set client up; ip address add {network}.2/24 dev client
+    ip route add default via {network}.1'""")
+    return f"nsenter -n -t $(cat /run/{interface})"
 
 
 @pytest.mark.parametrize("name", ["iptables", *(
@@ -73,7 +125,7 @@ os.fork() or signal.pause()" >/dev/null 2>&1""")
     for name in ("mixed", "legacy", "ufw", "firewalld"))])
 def test_closed_ports_are_found_with_any_firewall(machines, pair, name):
     machines.alice.sh(FIREWALLS[name])
-    assert ports.exposed(pair) == {pair.standby: {"143": [], "4190": [OFFICE]}}
+    assert exposed(pair) == {pair.standby: {"143": [], "4190": [OFFICE]}}
 
 
 @pytest.mark.weekly
@@ -91,7 +143,9 @@ print(find(Machine(), firewall.read(Machine()), {[ADDRESS, address6]}, {PORTS}))
 
 def test_standby_does_not_open_a_port_that_the_single_server_closes(machines, pair):
     alice, bob = machines.hosts
-    alice.sh(FIREWALLS["nftables"])
+    alice.sh(nft("meta l4proto icmpv6 accept", "tcp dport { 25, 993 } accept"))
+    add_addresses(alice, ALICE6)
+    add_addresses(bob, BOB6)
     rules = alice.sh("nft list ruleset")
     for host in machines.hosts:
         listen(host)
@@ -100,28 +154,133 @@ def test_standby_does_not_open_a_port_that_the_single_server_closes(machines, pa
     assert bob.read(closed_ports.FILE) is None
 
     assert ports.CompareFirewalls(pair, may_close=True).apply() \
-        == f"bob closes ports 143, 4190 at the floating address: see {closed_ports.FILE} there"
+        == f"bob closes ports 143, 4190 at all its addresses: see {closed_ports.FILE} there"
     assert (alice.sh("nft list ruleset"), alice.read(closed_ports.FILE)) == (rules, None)
     bob.write(contents.FILE, pair.site.contents.to_json())
-    bob.sh(f"ip address add {ADDRESS}/24 dev {INTERFACE}; {SERVICES} start")
-
-    def reached():
-        return alice.node.call(observation.reachable, address=ADDRESS, ports=[143, 993])
-
-    assert reached() == [143, 993]
-    alice.sh(f"ip address add {NETWORK}.77/24 dev {INTERFACE}\n"
-             f"ip route add {ADDRESS} dev {INTERFACE} src {NETWORK}.77")
-    assert reached() == [993]
-    assert bob.node.call(ports._open_ports, ip=bob.address, ports=[143]) == [143]
+    bob.sh(f"nft flush ruleset; ip address add {ADDRESS}/24 dev {INTERFACE}; {SERVICES} start")
+    assert findings(machines, pair) == []
+    add_addresses(alice, STRANGER, STRANGER6)
+    for node, stranger, target in ((alice.address, STRANGER, ADDRESS), (ALICE6, STRANGER6, BOB6),
+                                   (alice.address, STRANGER, bob.address)):
+        assert reached(alice, node, target) == [143, 993]
+        assert reached(alice, stranger, target) == [993]
+    assert reached(bob, "::1", "::1") == reached(bob, ADDRESS, bob.address) == [143, 993]
 
     bob.write(closed_ports.FILE, closed_ports.file_text({"143": [f"{NETWORK}.64/26"]}))
     assert "is in effect" in bob.sh("mailha setup --load-ports")
-    assert reached() == [143, 993]
+    assert reached(alice, STRANGER, ADDRESS) == [143, 993]
 
     bob.write(closed_ports.FILE, closed_ports.file_text({"imap": []}))
-    assert "line 4 of" in bob.sh(f"{SERVICES} start 2>&1")
-    assert bob.sh(f"{SERVICES} stop; nft list ruleset") == ""
+    assert "line 5 of" in bob.sh(f"{SERVICES} start 2>&1")
+    assert "dport" in bob.sh(f"{SERVICES} stop; nft list ruleset")
     assert bob.node.call(ports.remove) and bob.read(closed_ports.FILE) is None
+    assert bob.sh("nft list ruleset") == ""
+
+
+def test_port_that_is_closed_only_for_ipv6_stays_so(machines, pair):
+    alice, bob = machines.hosts
+    add_addresses(alice, ALICE6)
+    add_addresses(bob, BOB6)
+    alice.sh("ip6tables -A INPUT -p tcp --dport 143 -j DROP")
+    listen(bob)
+    assert findings(machines, pair) == [f"alice closes port 143, but bob leaves it open at {BOB6}"]
+    ports.CompareFirewalls(pair, may_close=True).apply()
+    assert findings(machines, pair) == []
+    add_addresses(alice, STRANGER, STRANGER6)
+    assert reached(alice, STRANGER, bob.address) == [143, 993]
+    assert reached(alice, STRANGER6, BOB6) == [993]
+
+
+def test_list_never_locks_out_ssh_or_the_other_node(machines, pair):
+    alice, bob = machines.hosts
+    add_addresses(alice, STRANGER)
+    listen(bob, (143, 2222))
+    bob.write("/etc/ssh/sshd_config.d/own.conf", "Port 2222\n")
+    bob.write("/etc/corosync/corosync.conf", f"node {{\n  ring0_addr: {alice.address}\n}}\n")
+    bob.write(contents.FILE, pair.site.contents.to_json())
+    bob.sh(f"printf '22\\n143\\n2222\\n' >{closed_ports.FILE}; mailha setup --load-ports")
+    assert reached(alice, STRANGER, bob.address, (22, 143, 2222)) == [22, 2222]
+    assert reached(alice, alice.address, bob.address, (143,)) == [143]
+
+
+def test_running_pair_closes_each_address_and_keeps_the_clients_of_a_vpn(
+        machines, pair, monkeypatch):
+    alice, bob = machines.hosts
+    monkeypatch.setattr(private_ports.ClosePorts, "_original", lambda step: pair.active)
+    add_inner_network(alice, "vpn0", "10.8.0")
+    vpn, guest = add_inner_network(bob, "tun7", "10.8.0"), add_inner_network(bob, "gst0", "10.9.0")
+    alice.sh(nft("iifname vpn0 accept", "tcp dport != 143 accept"))
+    listen(bob)
+    # The list and the table of release 1.5.0.
+    bob.write(closed_ports.FILE, f"* {alice.address} {bob.address}\n143\n")
+    bob.sh(f"""nft 'table inet mailha {{ chain closed_ports {{
+type filter hook prerouting priority -140; ip daddr {ADDRESS} tcp dport 143 drop; }}; }}'""")
+    assert findings(machines, pair) == [
+        f"bob leaves port 143 open at {bob.address}, 10.8.0.1 and 10.9.0.1, in spite of "
+        f"{closed_ports.FILE}"]
+
+    bob.sh(f"{SERVICES} start")
+    assert reached(bob, "10.8.0.2", "10.8.0.1", prefix=vpn) == [143, 993]
+    assert "open at 10.8.0.1 and 10.9.0.1" in findings(machines, pair)[0]
+
+    private_ports.ClosePorts(pair).apply()
+    assert (findings(machines, pair), alice.read(closed_ports.FILE)) == ([], None)
+    assert reached(bob, "10.8.0.2", "10.8.0.1", prefix=vpn) == [143, 993]
+    assert reached(bob, "10.9.0.2", "10.9.0.1", prefix=guest) == [993]
+    listed = bob.read(closed_ports.FILE)
+    private_ports.ClosePorts(pair).apply()
+    assert bob.read(closed_ports.FILE) == listed
+
+
+def test_firewall_of_the_standby_never_closes_a_mail_port_on_the_active_node(
+        machines, pair, monkeypatch):
+    monkeypatch.setattr(private_ports.ClosePorts, "_original", lambda step: pair.standby)
+    unit = pair.site.contents.units[0]
+    pair.site.contents.units[0] = unit._replace(listens=[*unit.listens, "0.0.0.0:6379"])
+    machines.bob.sh(nft("tcp dport { 22, 25, 143, 4190 } accept"))
+    assert "alice closes port 6379 at" in private_ports.ClosePorts(pair).apply()
+
+
+def test_replaced_node_closes_what_the_remaining_one_does(machines, pair):
+    machines.alice.sh(FIREWALLS["nftables"])
+    private_ports.ClosePorts(pair, is_new_standby=True).apply()
+    assert machines.bob.read(closed_ports.FILE).endswith(f"\n143\n4190 {OFFICE}\n")
+
+
+PUBLISH = """sysctl -qw net.ipv4.ip_forward=1
+iptables -t nat -N DOCKER; iptables -N DOCKER-USER; iptables -P FORWARD DROP
+iptables -t nat -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
+iptables -A FORWARD -j DOCKER-USER; iptables -A FORWARD -i br-mail -j ACCEPT
+for port in 25 143 993 4190; do
+    iptables -t nat -A DOCKER ! -i br-mail -p tcp --dport $port -j DNAT --to 172.22.1.2:1$port
+    iptables -A FORWARD -d 172.22.1.2 -o br-mail -p tcp --dport 1$port -j ACCEPT
+done
+"""
+
+
+def test_port_that_docker_publishes_stays_closed(machines, pair):
+    alice, bob = machines.hosts
+    unit = pair.site.contents.units[0]
+    pair.site.contents.units[0] = unit._replace(name="docker.service", part=contents.MAILSERVER)
+    for host in machines.hosts:
+        container = add_inner_network(host, "br-mail", "172.22.1")
+        listen(host, (1143, 1993), container)
+        host.sh(PUBLISH)
+    alice.sh("iptables -A INPUT -p tcp -m multiport --dports 143,993 -j DROP")
+    assert exposed(pair) == {}, "Docker's ports bypass INPUT"
+
+    alice.sh("iptables -A DOCKER-USER -p tcp -m conntrack --ctorigdstport 143 -j DROP")
+    listen(alice)
+    assert findings(machines, pair, "alice") \
+        == [f"alice closes port 143 at {ADDRESS}, but bob does not"]
+    ports.CompareFirewalls(pair, may_close=True).apply()
+    assert findings(machines, pair, "alice") == findings(machines, pair, "bob") == []
+    add_addresses(alice, STRANGER)
+    assert reached(alice, STRANGER, bob.address) == [993]
+
+    alice.sh("iptables -F FORWARD")
+    with pytest.raises(errors.Failed, match="no stranger"):
+        exposed(pair)
 
 
 def test_name_server_cannot_connect_to_a_rehearsal(machines, pair):
@@ -164,14 +323,19 @@ def test_no_client_of_today_is_locked_out(machines, pair):
         f"ip saddr {bob.address} accept", "tcp dport 993 accept",
         "ip saddr 192.0.2.4-192.0.2.6 tcp dport { 25, 143 } accept",
         "ip6 saddr 2001:db8:7::/48 tcp dport 143 accept", "ip6 version 6 tcp dport 4190 accept"))
-    found = ports.exposed(pair)[pair.standby]
+    found = exposed(pair)[pair.standby]
     assert {port: set(networks) for port, networks in found.items()} == {
         "143": {"192.0.2.4/31", "192.0.2.6/32", f"{bob.address}/32", "2001:db8:7::/48"},
         "4190": {f"{bob.address}/32", "::/0"}}
 
     alice.sh("nft flush ruleset\n" + nft("limit rate 1/minute burst 2 packets accept"))
-    assert "limit the rate" in ports.CompareFirewalls(pair, may_close=True).apply()
+    with pytest.raises(errors.Failed, match="limit the rate"):
+        ports.CompareFirewalls(pair, may_close=True).apply()
+    with pytest.raises(errors.Failed, match="limit the rate.*same rules"):
+        private_ports.ClosePorts(pair, is_new_standby=True).apply()
     assert bob.read(closed_ports.FILE) is None
+    bob.sh(alice.sh("echo 'nft -f - <<END'; nft list ruleset; echo END"))
+    assert "warning" in private_ports.ClosePorts(pair, is_new_standby=True).apply()
 
 
 def test_mail_does_not_leave_from_an_unchecked_address(machines, pair):

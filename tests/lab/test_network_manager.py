@@ -71,7 +71,7 @@ def wait_for_finding(lab, text):
 
 
 def test_setup_makes_a_pair(lab):
-    assert set_up_unattended(lab).returncode == 0
+    assert set_up_unattended(lab, "unknown-firewall: yes").returncode == 0
 
 
 def test_standby_serves_behind_its_firewall(lab, traffic):
@@ -83,7 +83,8 @@ def test_firewalld_without_nft_is_not_taken_for_no_firewall(lab):
     for node in lab.plan.nodes:
         sh(lab, node, f"{INSTALL} nftables")
     wait_for_finding(lab, "alice closes port 993")
-    sh(lab, "bob", "echo 993 >/etc/mailha/closed-ports; mailha setup --load-ports")
+    lab.copy_in("bob", "/etc/mailha/closed-ports", b"# interfaces: all\n993\n")
+    sh(lab, "bob", "mailha setup --load-ports")
     assert_imaps_is_closed(lab)
 
 

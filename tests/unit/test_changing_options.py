@@ -20,7 +20,6 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.commands import ChildResult
-from mailha.services import contents, records
 from mailha.site import closed_ports
 from mailha.site.devices import FencingDevice
 from mailha.tasks.restore import command as restore_command
@@ -97,10 +96,9 @@ def test_drill_lets_the_watchdog_reset_the_active_node():
     assert (pair.cluster.active, pair.alice.boots) == ("bob", 1)
 
 
-def test_load_ports_applies_the_edited_list_on_the_active_node():
+def test_load_ports_applies_the_edited_list():
     pair = serving_pair()
-    pair.alice.write(records.path_of(pair.site.contents.resource(contents.SERVICES)), "")
-    pair.alice.write(closed_ports.FILE, "3306 192.0.2.0/24\n")
+    pair.alice.write(closed_ports.FILE, closed_ports.file_text({"3306": ["192.0.2.0/24"]}))
     pair.alice.children.answer(["nft"])
     assert "is in effect" in pair.run("setup --load-ports").out
     [table] = [ran.stdin for ran in pair.alice.children.ran if ran.argv[0] == "nft"]

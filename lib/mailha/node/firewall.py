@@ -4,7 +4,8 @@
 A test from the other node would mislead: a firewall may trust that node or ban it for a port scan,
 and the standby has neither the floating address nor a listener. So the kernel's current rules are
 loaded into a temporary network namespace, and clients connect from a second one. It does not matter
-which program wrote the rules. No packet reaches a real interface, and the real rules are only read.
+which program wrote the rules. A third namespace stands for the containers to which they forward.
+No packet reaches a real interface, and the real rules are only read.
 """
 
 from __future__ import annotations
@@ -20,14 +21,12 @@ import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import Callable, Iterator, NamedTuple, Sequence
+from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node import routes
 from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
-
-EVERYONE = {4: "0.0.0.0/0", 6: "::/0"}
 
 FIREWALLD, FIREWALL_CMD = "firewalld.service", "/usr/bin/firewall-cmd"
 
@@ -50,6 +49,9 @@ _ANSWER_PAUSE = "/proc/sys/net/ipv4/tcp_invalid_ratelimit"
 _PICKS_UP = "/proc/sys/net/netfilter/nf_conntrack_tcp_loose"
 """Whether connection tracking accepts a connection without its SYN. Each namespace has its own."""
 
+_FORWARDS = {4: "/proc/sys/net/ipv4/ip_forward", 6: "/proc/sys/net/ipv6/conf/all/forwarding"}
+_TARGET = re.compile(r"(?:--to-destination|dnat(?: ip6?)? to) \[?([\da-f.:]+?)\]?:(\d+)(?![\w:\]])")
+
 _ROUTER = {4: "169.254.0.1", 6: "fe80::1"}
 _LINK = "address 02:00:00:00:00:01 arp off up"
 """Both ends have one MAC address, so they need no neighbor discovery, which rules could block."""
@@ -63,6 +65,31 @@ class Rules(NamedTuple):
 
     command: Sequence[str]
     text: str
+
+
+class Forwarding(NamedTuple):
+    """A port of a container, to which the rules forward connections as Docker's do."""
+
+    interface: str
+    address: str
+    port: int
+
+
+def forwardings(machine: Machine, rules: Sequence[Rules], version: int) -> list[Forwarding]:
+    """Return the targets of the rules that are on an inner interface. Raises errors.Failed."""
+    ports: dict[str, set[int]] = {}
+    for address, port in _TARGET.findall("\n".join(part.text for part in rules)):
+        if (":" in address) == (version == 6) and not address.startswith(("127.", "::1")):
+            ports.setdefault(address, set()).add(int(port))
+    if not ports:
+        return []
+    outside, local = routes.outside_interfaces(machine, ()), machine.sockets.local_addresses()
+    found = []
+    for address in sorted(ports.keys() - local):
+        interface = routes.interface_for(machine, address)
+        if interface not in outside:
+            found += [Forwarding(interface, address, port) for port in sorted(ports[address])]
+    return found
 
 
 def nft_rules(text: str) -> Rules:
@@ -134,9 +161,10 @@ def closed_ports(machine: Machine, rules: Sequence[Rules], address: str, ports: 
     """
     if not rules:
         return {}
-    stranger = routes.STRANGER[ipaddress.ip_address(address).version]
+    version = ipaddress.ip_address(address).version
+    stranger, targets = routes.STRANGER[version], forwardings(machine, rules, version)
     try:
-        with _replica(machine, rules, address, ports) as (_, clients):
+        with _replica(machine, rules, address, ports, targets) as (_, clients):
             def admitted(attempts: list[tuple[str, int]]) -> list[tuple[str, int]]:
                 passed = []
                 for first in range(0, len(attempts), MAX_SOCKETS):
@@ -231,7 +259,8 @@ def _member(network: str) -> str:
 
 
 @contextlib.contextmanager
-def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequence[int]
+def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequence[int],
+             targets: Sequence[Forwarding] = ()
              ) -> Iterator[tuple[ThreadPoolExecutor, ThreadPoolExecutor]]:
     """Listen behind a copy of the rules, and yield the threads of the server and of the clients.
 
@@ -239,13 +268,38 @@ def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequ
     """
     version = ipaddress.ip_address(address).version
     interface = routes.interface_for(machine, address)
+    targets = [target for target in targets if target.interface != interface]
+    bridges = {target.address: target.interface for target in targets}
+    existing = {"lo", interface, *bridges.values()}
     # nft refuses some rules unless their interface exists.
-    others = [name for _, name in socket.if_nameindex() if name not in ("lo", interface)
+    others = [name for _, name in socket.if_nameindex() if name not in existing
               and any(name in part.text for part in rules)]
 
     def ip(*commands: str) -> None:
         machine.children.run(["ip", f"-{version}", "-batch", "-"], timeout=TIMEOUT,
                              stdin="\n".join(["link set lo up", *commands, ""]).encode())
+
+    def listen(numbers: Iterable[int]) -> None:
+        for port in numbers:
+            listeners.enter_context(socket.create_server(("", port), family=_family(address),
+                                                         backlog=2 * MAX_NETWORKS))
+
+    def forward(container_thread: int) -> None:
+        pathlib.Path(machine.root + _FORWARDS[version]).write_text("1")
+        commands = []
+        for name in sorted(set(bridges.values())):
+            commands += [f"link add name {name} type veth peer name {name} netns {container_thread}",
+                         f"link set dev {name} {_LINK}"]
+        ip(*commands, *(f"route add {host} dev {name}" for host, name in bridges.items()))
+
+    def contain() -> None:
+        commands = [f"link set dev {name} {_LINK}" for name in sorted(set(bridges.values()))]
+        # Each container answers through its own bridge.
+        for table, (host, name) in enumerate(bridges.items(), 1000):
+            commands += [f"route add local {host} dev lo", f"rule add from {host} table {table}",
+                         f"route add default dev {name} table {table}", f"link show dev {name}"]
+        ip(*commands)
+        listen({target.port for target in targets})
 
     def serve(client_thread: int) -> None:
         picks_up = machine.files.text(_PICKS_UP)
@@ -260,17 +314,19 @@ def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequ
            f"route add default via {_ROUTER[version]} dev {interface} onlink")
         for part in rules:
             machine.children.run(part.command, stdin=os.fsencode(part.text), timeout=TIMEOUT)
-        for port in ports:
-            listeners.enter_context(socket.create_server(("", port), family=_family(address),
-                                                         backlog=2 * MAX_NETWORKS))
+        listen(ports)
 
     with ThreadPoolExecutor(1) as server, ThreadPoolExecutor(1) as clients, \
-            contextlib.ExitStack() as listeners:
+            ThreadPoolExecutor(1) as containers, contextlib.ExitStack() as listeners:
         server.submit(serve, clients.submit(_leave_network).result()).result()
+        if targets:
+            server.submit(forward, containers.submit(_leave_network).result()).result()
+            containers.submit(contain).result()
         clients.submit(ip, f"link set dev client {_LINK}", f"route add {address} dev client",
                        "route add local default dev lo table main").result()
         # Reading the state of a link makes the kernel finish bringing it up.
-        server.submit(ip, f"link show dev {interface}").result()
+        links = [f"link show dev {name}" for name in (interface, *bridges.values())]
+        server.submit(ip, *links).result()
         yield server, clients
 
 

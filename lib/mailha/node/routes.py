@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import os
 import re
@@ -15,6 +16,8 @@ STRANGER = {4: "192.175.48.77", 6: "2620:4f:8000::77"}
 """Addresses that stand for any host on the Internet. They are from the sink of RFC 7534, because
 firewalls and routes may treat the networks for documentation specially.
 """
+
+EVERYONE = {4: "0.0.0.0/0", 6: "::/0"}
 
 TIMEOUT = 5.0
 
@@ -35,6 +38,35 @@ def addresses_of(machine: Machine, interface: str) -> list[str]:
     """Return the global addresses of an interface. Raises errors.Failed."""
     return [own for name, own, _ in _addresses(machine, 4) + _addresses(machine, 6)
             if name == interface]
+
+
+def by_interface(machine: Machine) -> dict[str, list[str]]:
+    """Return the global addresses of each interface but the loopback. Raises errors.Failed."""
+    addresses: dict[str, list[str]] = {}
+    for name, own, _ in _addresses(machine, 4) + _addresses(machine, 6):
+        if name != "lo":
+            addresses.setdefault(name, []).append(own)
+    return addresses
+
+
+def outside_interfaces(machine: Machine, floating: Collection[str]) -> set[str]:
+    """Return the interfaces of the default routes and of these addresses. Raises errors.Failed."""
+    names = set()
+    for version in STRANGER:
+        defaults = _ip(machine, f"-{version}", "route", "show", "default")
+        names.update(re.findall(r" dev (\S+)", defaults))
+    for address in floating:
+        with contextlib.suppress(errors.Failed):  # the network is not up yet
+            names.add(interface_for(machine, address))
+    return names
+
+
+def networks_behind(machine: Machine, interface: str, version: int) -> list[str]:
+    """Return the networks that are routed through an interface. Raises errors.Failed."""
+    output = _ip(machine, f"-{version}", "route", "show", "dev", interface)
+    targets = re.findall(r"(?m)^[\da-f]*[.:][\da-f.:/]+", output)
+    networks = map(ipaddress.ip_network, targets)
+    return [str(network) for network in networks if not network.is_link_local]
 
 
 def own_sources(machine: Machine, floating: Collection[str]) -> list[str]:

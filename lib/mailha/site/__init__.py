@@ -43,7 +43,7 @@ spare               the machine at a second location that gets copies
 properties          settings that are kept in the cluster's configuration
 monitor_pause       the pause of the monitors for `mailha run`; service_states says what runs
 watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts
-closed_ports        the ports that a node closes at the floating addresses
+closed_ports        the ports that a node closes at all its addresses
 senders             the addresses from which mail leaves; dns_records looks up their PTR and SPF
 unit_failures       which units have failed, and why
 replacement         the record of an unfinished `mailha replace`

@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The ports that this node closes at the floating addresses, in an nftables table of its own.
+"""The ports that this node closes at all its addresses, in an nftables table of its own.
 
-The table can only drop new connections to the listed ports. It opens nothing that another table
-closes, and it does not affect the fixed addresses, which SSH, Corosync and DRBD use.
+The table can only drop new connections to the listed ports, and opens nothing that another table
+closes. It never drops SSH at a fixed address, nor a connection from the machine or the other node.
 """
 
 from __future__ import annotations
 
 import os
+import re
 from typing import Mapping, Sequence
 
 from mailha.common import errors, text_files
+from mailha.node import routes
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
@@ -23,8 +25,14 @@ TABLE = "inet mailha"
 EVERY_PORT = "*"
 TIMEOUT = 10.0
 
+EVERY_INTERFACE = "# interfaces: all"
+"""A list with this line names the clients on the inner interfaces, such as those of a VPN.
+
+Any other list would lock them out, and so applies only to the interfaces that face the outside.
+"""
+
 HEADER = f"""\
-# Made by 'mailha setup': TCP ports that this node closes at the floating addresses.
+# Made by 'mailha setup': TCP ports that this node closes at all its addresses.
 # Each line has a port, and the addresses or networks that may still connect to it.
 # '{EVERY_PORT}' lists those that may use each port. After a change: mailha setup --load-ports
 """
@@ -32,28 +40,28 @@ HEADER = f"""\
 # Declaring the table first makes its deletion succeed in any case.
 DELETE = f"table {TABLE}\ndelete table {TABLE}\n"
 
-
-def file_text(allowed: Mapping[str, Sequence[str]]) -> str:
-    """Return the text of FILE. allowed: for each port, the clients that may still connect."""
-    return HEADER + "".join(f"{' '.join([port, *clients])}\n" for port, clients in allowed.items())
-
-
-def listed(machine: Machine) -> set[int]:
-    """Return the ports in FILE. Raises errors.Failed."""
-    ports, _ = _read(machine)
-    return set(map(int, ports))
+_COROSYNC = "/etc/corosync/corosync.conf"
+_SSHD_CONFIG = "/etc/ssh/sshd_config"
+_SSHD_PORT = re.compile(r"(?mi)^\s*(?:Port[\s=]+|ListenAddress[\s=]+(?:\[.*\]|[^\s:]+):)(\d+)")
 
 
-def _read(machine: Machine) -> tuple[set[str], list[str]]:
-    """Return the ports in FILE, and the rules that admit their clients."""
-    try:
-        lines = text_files.decode(machine.files.read(FILE)).splitlines()
-    except FileNotFoundError:
-        return set(), []
-    except OSError as error:
-        raise errors.Failed(f"cannot read {FILE}: {error.strerror}") from None
-    ports, rules = set(), []
-    for number, line in enumerate(lines, 1):
+def file_text(allowed: Mapping[str, Sequence[str]], begin: str = "") -> str:
+    """Return the text of FILE.
+
+    allowed: for each port, the clients that may still connect, on any interface.
+    begin: the present text, which is kept.
+    """
+    lines = (begin or HEADER).splitlines()
+    if EVERY_INTERFACE not in lines:
+        lines.append(EVERY_INTERFACE)
+    lines += [" ".join([port, *clients]) for port, clients in allowed.items()]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def parse(text: str) -> dict[str, list[str]]:
+    """Return the networks that may use each port, and EVERY_PORT. Raises errors.Failed."""
+    allowed: dict[str, list[str]] = {}
+    for number, line in enumerate(text.splitlines(), 1):
         port, *clients = line.partition("#")[0].split() or [EVERY_PORT]
         try:
             networks = [_network(client) for client in clients]
@@ -62,30 +70,70 @@ def _read(machine: Machine) -> tuple[set[str], list[str]]:
         except ValueError:
             raise errors.Failed(f"line {number} of {FILE} is invalid", remedy="write one port, "
                                 "and then any addresses or networks") from None
-        match = ""
-        if port != EVERY_PORT:
-            ports.add(str(int(port)))
-            match = f"tcp dport {int(port)} "
-        rules += [f"{match}{_family(network)} saddr {network} accept" for network in networks]
-    return ports, rules
+        allowed.setdefault(port if port == EVERY_PORT else str(int(port)), []).extend(networks)
+    return allowed
+
+
+def listed(machine: Machine, version: int = 4) -> set[int]:
+    """Return the ports that FILE closes to strangers in one IP version. Raises errors.Failed."""
+    everyone = routes.EVERYONE[version]
+    allowed = parse(_read(machine))
+    trusted = allowed.pop(EVERY_PORT, [])
+    return {int(port) for port in allowed if everyone not in trusted + allowed[port]}
+
+
+def _read(machine: Machine) -> str:
+    try:
+        return text_files.decode(machine.files.read(FILE))
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        raise errors.Failed(f"cannot read {FILE}: {error.strerror}") from None
 
 
 def table(machine: Machine, floating: Sequence[str]) -> str:
     """Return the table for FILE, or "" if it lists no port. Raises errors.Failed."""
-    ports, rules = _read(machine)
-    if not ports:
+    text = _read(machine)
+    allowed = parse(text)
+    trusted = allowed.pop(EVERY_PORT, []) + _nodes(machine)
+    if not allowed:
         return ""
-    # "fib" spares what arrives on another interface, such as that of a VPN or a container.
-    rules += [f"{_family(address)} daddr {address} tcp dport {{ {', '.join(sorted(ports))} }} "
+    rules = [f"{_family(network)} saddr {network} accept" for network in trusted]
+    for port, networks in allowed.items():
+        rules += [f"tcp dport {port} {_family(network)} saddr {network} accept"
+                  for network in networks]
+    rules += [f"{_family(address)} daddr {address} tcp dport {{ {', '.join(allowed)} }} "
               "fib daddr . iif type local counter drop" for address in floating]
-    # The chain runs before NAT, so it spares a connection that is redirected to a listed port.
+    places = [""]
+    if EVERY_INTERFACE not in text.splitlines():
+        outside = sorted(routes.outside_interfaces(machine, floating))
+        places = [f'iifname "{name}" ' for name in outside]
+    if ports := ", ".join(sorted(allowed.keys() - ssh_ports(machine))):
+        # "fib" spares what the machine only forwards, such as a container's outgoing connection.
+        rules += [f"{place}tcp dport {{ {ports} }} fib daddr type local counter drop"
+                  for place in places]
+    # The chain runs before NAT. So it also closes a port that Docker publishes, and it spares a
+    # connection that is redirected to a listed port.
     return "\n".join([f"table {TABLE} {{", "chain closed_ports {",
                       "type filter hook prerouting priority -140; policy accept;", "iif lo accept",
                       "tcp flags & (syn | ack) != syn accept", *rules, "}", "}", ""])
 
 
+def _nodes(machine: Machine) -> list[str]:
+    """Return the addresses of the cluster's links."""
+    names = re.findall(r"(?m)^\s*ring\d_addr:\s*(\S+)", machine.files.text(_COROSYNC))
+    return list(filter(None, map(canonical, names)))
+
+
+def ssh_ports(machine: Machine) -> set[str]:
+    """Return the ports that SSH may use. Its files tell that also before it has started."""
+    paths = [f"{_SSHD_CONFIG}.d/{name}" for name in machine.files.names(f"{_SSHD_CONFIG}.d")]
+    texts = map(machine.files.text, [_SSHD_CONFIG, *paths])
+    return {"22", *_SSHD_PORT.findall("\n".join(texts))}
+
+
 def _network(text: str) -> str:
-    """Return ADDRESS/BITS. Raises ValueError. The ipaddress module would slow each monitor."""
+    """Return ADDRESS/BITS. Raises ValueError."""
     host, slash, prefix = text.partition("/")
     address = canonical(host)
     width = 128 if ":" in host else 32
@@ -100,11 +148,8 @@ def _family(address: str) -> str:
 
 
 def load(machine: Machine, floating: Sequence[str]) -> None:
-    """Replace the table in one transaction; without an address, delete it.
-
-    Raises errors.MailhaError.
-    """
-    text = table(machine, floating) if floating else ""
+    """Replace the table in one transaction. Raises errors.MailhaError."""
+    text = table(machine, floating)
     if not text:
         unload(machine)
         return

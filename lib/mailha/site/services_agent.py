@@ -90,6 +90,7 @@ def start(call: Call, machine: Machine) -> None:
                 call.log.warning(warning)
         except errors.MailhaError as error:
             call.log.warning(f"the accounts may be out of date: {error}")
+    if part in (SERVICES, MAILSERVER):  # a flush of the firewall restarts only Docker
         _close_ports(call, machine, site.floating)
     units = _units_to_run(machine, site, part)
     # Reload systemd for the services even if no drop-in has changed: generators, such as
@@ -122,7 +123,7 @@ def _is_docker(site: Contents, part: str) -> bool:
 
 
 def _close_ports(call: Call, machine: Machine, floating: Sequence[str]) -> None:
-    """Close the listed ports at these addresses, and at no others. A failure stops nothing."""
+    """Close the listed ports, in case their table was flushed. A failure stops nothing."""
     try:
         closed_ports.load(machine, floating)
     except errors.MailhaError as error:
@@ -170,8 +171,6 @@ def stop(call: Call, machine: Machine) -> None:
     for name in patterns:
         _downtime(call, machine, name).reset()
     silence.forget(call, machine)
-    if call.resource.endswith(SERVICES):
-        _close_ports(call, machine, [])
 
 
 def _stop_units(call: Call, machine: Machine, patterns: Sequence[str],
@@ -391,8 +390,8 @@ not restart anything.
 
 start starts all units of its part together, and waits up to one minute until each listens on a
 socket that it had on the single server. A service that does not come up causes only a warning.
-While the services part runs, the ports in /etc/mailha/closed-ports are closed at the floating
-addresses.
+The services part first closes the ports in /etc/mailha/closed-ports. They stay closed after a
+stop.
 
 monitor restarts only the dead services, and reports "degraded" (190) if one stays down. A service
 that the administrator has stopped is started again after a minute. While dpkg or rpm is running,

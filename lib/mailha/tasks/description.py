@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Callable, Iterator
 
 from mailha.check import safety
+from mailha.check.ports import site_ports
 from mailha.common import errors
 from mailha.node import documents, firewall
 from mailha.node.machine import Machine
@@ -182,7 +183,8 @@ def _add_firewalls(
     result.firewalls[result.node] = firewall.as_text(rules)
     addresses = [ip for ip in (site.address, site.address6) if ip]
     with contextlib.suppress(errors.Failed):  # some rules cannot be tested; the text has them
-        result.closed = private_ports.find(machine, rules, addresses, private_ports.filtered(site))
+        ports = sorted(site_ports(machine, site))
+        result.closed = private_ports.find(machine, rules, addresses, ports)
 
 
 def _add_containers(

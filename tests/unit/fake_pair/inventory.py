@@ -70,8 +70,8 @@ def primitives(machine, **arguments):
     return survey.primitives(installed, **arguments)
 
 
-@remote("ports.closed_today")
-def no_closed_ports(machine, ip, ports):
+@remote("private_ports.closed")
+def no_closed_ports(machine, listed, is_single, is_serving):
     return {}
 
 

@@ -40,6 +40,7 @@ from mailha.steps import (
     fencing_changes,
     local_mail,
     luns,
+    private_ports,
     proofs,
     queue_mounts,
     watch_timer,
@@ -423,6 +424,7 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
         *standby_steps(pair, new_pair.inventory, planned.conflicts),
         CopyMailhaFiles(pair),
         CopySite(pair, systemd_units),
+        private_ports.ClosePorts(pair, is_new_standby=True),
     ]
     if programs.POSTFIX in site_programs:
         result.append(queue_mounts.CopyQueueMounts(pair))

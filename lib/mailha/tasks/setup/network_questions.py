@@ -6,35 +6,44 @@ from __future__ import annotations
 import contextlib
 
 from mailha.check.ports import describe
-from mailha.console.questions import NO, Questions, validate_yes_no
+from mailha.console.questions import NO, FatalError, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
 from mailha.node.sockets import canonical
 from mailha.pair.node import CommandFailed
 from mailha.site import senders
 from mailha.site.model import Pair
-from mailha.tasks.setup.steps import ports
+from mailha.steps import private_ports
 
 CLOSE_PORTS = "close-ports"
+UNKNOWN_FIREWALL = "unknown-firewall"
 
 
 def ask(terminal: Terminal, questions: Questions, pair: Pair, *, reuse: bool) -> None:
-    """Offer to close the ports that the pair would expose, if there are any."""
+    """Offer to close the ports that the pair would expose. Raises FatalError if they are unknown."""
     if reuse and questions.known(CLOSE_PORTS):
         return
     try:
-        exposed = ports.exposed(pair)
+        exposed = private_ports.exposed(pair, pair.active, is_single=True)
     except CommandFailed as error:
-        terminal.warn(f"it is unknown which ports the firewall closes {error}; give both machines "
-                      "the same rules for the site's ports")
+        _accept_unknown(terminal, questions, f"it is unknown which ports the firewall closes {error}")
         return
+    questions.forget(UNKNOWN_FIREWALL)
     for node, allowed in exposed.items():
         terminal.say(f"Today the firewall of {pair.active.name} closes {describe(list(allowed))} "
-                     f"to strangers. At {pair.site.ip}, {node.name} would let them in.")
+                     f"to strangers. In the pair, {node.name} could let them in.")
     if exposed:
         terminal.say("Setup can prevent that with an nftables table of its own, and installs nft "
                      "if needed. Clients that are admitted today stay admitted.")
-        questions.ask(CLOSE_PORTS, "keep these ports closed at the floating address", "yes",
+        questions.ask(CLOSE_PORTS, "keep these ports closed at each address of both nodes", "yes",
                       validate_yes_no, reuse=reuse)
+
+
+def _accept_unknown(terminal: Terminal, questions: Questions, problem: str) -> None:
+    terminal.warn(f"{problem}. Setup closes no port, so a private service may be open in the pair")
+    if not is_declined(questions) and not questions.accept(UNKNOWN_FIREWALL, "continue anyway"):
+        raise FatalError(f"{problem}; nothing was changed",
+                         remedy="give both machines the same rules for the site's ports; then "
+                         f"answer yes, or write '{UNKNOWN_FIREWALL}: yes' in the answers file")
 
 
 def warn_of_dns(terminal: Terminal, pair: Pair, ip6: str) -> None:
@@ -48,6 +57,11 @@ def warn_of_dns(terminal: Terminal, pair: Pair, ip6: str) -> None:
             terminal.say(remark)
 
 
+def is_declined(questions: Questions) -> bool:
+    """Return True if the administrator wants no port closed."""
+    return questions.proposed(CLOSE_PORTS).lower() in NO
+
+
 def may_close(questions: Questions) -> bool:
-    """Return True unless the administrator has declined."""
-    return questions.proposed(CLOSE_PORTS).lower() not in NO
+    """Return True unless the administrator has declined, or the ports are unknown."""
+    return not is_declined(questions) and not questions.known(UNKNOWN_FIREWALL)

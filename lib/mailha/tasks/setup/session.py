@@ -16,6 +16,7 @@ from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.console.questions import Questions, load
 from mailha.console.terminal import Terminal
+from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.keys import public_key, remove_keys
@@ -37,6 +38,7 @@ from mailha.tasks.setup import (
     dissolve,
     lock,
     move,
+    network_questions,
     running_pair,
     undo_pair,
 )
@@ -349,6 +351,9 @@ class Setup:
         ):
             return Work(extends=True)
         work = running_pair.find_work(self._machine, self._terminal)
+        if network_questions.is_declined(self._questions):
+            repairs = [item for item in work.repairs if item.kind != catalog.FIREWALL_DIFFERS]
+            work = work._replace(repairs=repairs)
         is_untested = unfinished.read([self._here], unfinished.CONVERSION)
         if is_untested or running_pair.has_new_overrides(self._questions, site):
             return work._replace(extends=True)

@@ -1,35 +1,20 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Keep the ports that the single server's firewall closes closed at the floating address."""
+"""Keep the ports that the single server's firewall closes closed at each address of the pair."""
 
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import Any, Sequence
+from typing import Any
 
 from mailha.check import ports as port_check
-from mailha.node import firewall, routes
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.pair.node import CommandFailed, Node
 from mailha.pair.paths import MARKER
-from mailha.pair.software import install_hint
-from mailha.services import contents, records
+from mailha.services import contents
 from mailha.site import closed_ports
 from mailha.site.model import Pair
-from mailha.steps import packages, private_ports
+from mailha.steps import private_ports
 from mailha.steps.state import Uncommitted
-
-
-@remote("ports.closed_today")
-def _closed_today(machine: Machine, ip: str, ports: Sequence[int]) -> dict[str, list[str]]:
-    addresses = routes.addresses_of(machine, routes.interface_for(machine, ip))
-    return private_ports.find(machine, firewall.read(machine), addresses, ports)
-
-
-@remote("ports.open_ports")
-def _open_ports(machine: Machine, ip: str, ports: Sequence[int]) -> list[int]:
-    closed = firewall.closed_ports(machine, firewall.read(machine), ip, ports)
-    return [port for port in ports if port not in closed]
 
 
 @remote("ports.facts")
@@ -37,35 +22,11 @@ def _facts(machine: Machine, listed: str) -> dict[str, Any]:
     return asdict(port_check.collect(machine, contents.parse(listed), is_active=False))
 
 
-@remote("ports.addresses")
-def _addresses(machine: Machine) -> list[str]:
-    return sorted(
-        address
-        for address in machine.sockets.local_addresses()
-        if not address.startswith(("127.", "::1", "fe80:"))
-    )
-
-
-def exposed(pair: Pair) -> dict[Node, dict[str, list[str]]]:
-    """Return the ports that each node would newly open, with the clients that use them today.
-
-    Raises CommandFailed if that is unknown.
-    """
-    filtered = private_ports.filtered(pair.site.contents)
-    today = pair.active.call(_closed_today, ip=pair.site.ip, ports=filtered)
-    if not today:
-        return {}
-    by_node = {}
-    for node in pair.nodes:
-        if ports := node.call(_open_ports, ip=pair.site.ip, ports=list(map(int, today))):
-            by_node[node] = {port: today[port] for port in map(str, ports)}
-    return by_node
-
-
 class CompareFirewalls(Uncommitted):
-    """Close the exposed ports, and report the differences that remain. This never stops setup.
+    """Close the exposed ports, and report the differences that remain.
 
-    may_close: False if the administrator has declined to close ports.
+    may_close: False if the administrator has declined to close ports, or has accepted that they
+        are unknown.
     """
 
     title = "compare the firewalls of the nodes"
@@ -75,14 +36,12 @@ class CompareFirewalls(Uncommitted):
         self._may_close = may_close
 
     def apply(self) -> str:
-        """Write the lists. The start of the site loads them, in the rehearsal too."""
+        """Write and load the lists. Raises errors.Failed if a port cannot be closed."""
         remarks = []
-        try:
-            if self._may_close:
-                for node, allowed in exposed(self.pair).items():
-                    remarks.append(self._close(node, allowed))
-        except CommandFailed as error:
-            remarks.append(f"warning: setup closes no port: {error}")
+        if self._may_close:
+            by_node = private_ports.exposed(self.pair, self.node, is_single=True)
+            for node, allowed in by_node.items():
+                remarks.append(private_ports.close(self.pair, node, self.node, allowed))
         listed = self.site.contents.to_json()
         facts = {
             node.name: port_check.PortFacts(**node.call(_facts, listed=listed))
@@ -94,34 +53,13 @@ class CompareFirewalls(Uncommitted):
         ]
         return "\n".join(remarks)
 
-    def _close(self, node: Node, allowed: dict[str, list[str]]) -> str:
-        if node.exists(closed_ports.FILE):
-            return f"{node.name} keeps its {closed_ports.FILE}"
-        trusted = self.pair.active.call(_addresses) + self.pair.standby.call(_addresses)
-        node.write(
-            closed_ports.FILE, closed_ports.file_text({closed_ports.EVERY_PORT: trusted, **allowed})
-        )
-        ports = port_check.describe(list(allowed))
-        try:
-            if not node.has_program("nft"):
-                node.call(packages.install_named, names=["nftables"], timeout=packages.TIMEOUT)
-        except CommandFailed:
-            hint = install_hint(node, "nftables")
-            return f"warning: {node.name} cannot close {ports} without nft; {hint}"
-        return f"{node.name} closes {ports} at the floating address: see {closed_ports.FILE} there"
-
 
 def reload(machine: Machine) -> str:
     """Apply this node's list, and describe the result. Raises errors.MailhaError."""
-    site = contents.read(machine)
-    if records.is_active(machine, site.resource(contents.SERVICES)):
-        closed_ports.load(machine, site.floating)
-        result = "is in effect"
-    else:
-        result = "is valid, and takes effect when the site starts on this node"
-    if not closed_ports.table(machine, site.floating):
+    closed_ports.load(machine, contents.read(machine).floating)
+    if not machine.files.exists(closed_ports.LOADED):
         return f"{closed_ports.FILE} lists no port, so mailha closes none on this node."
-    return f"{closed_ports.FILE} {result}."
+    return f"{closed_ports.FILE} is in effect."
 
 
 @remote("ports.remove")
