@@ -19,7 +19,8 @@ pytestmark = pytest.mark.weekly
 LMTP = 2424
 
 PRIVATE_PORT = f"""
-printf 'service lmtp {{\\n inet_listener lmtp {{\\n  port = {LMTP}\\n }}\\n}}\\n' >>/etc/dovecot/local.conf
+printf 'service lmtp {{\\n inet_listener lmtp {{\\n  port = {LMTP}\\n }}\\n}}\\n' \\
+    >>/etc/dovecot/local.conf
 systemctl restart dovecot; {INSTALL} nftables
 nft 'table inet own {{ chain input {{
     type filter hook input priority 0; iif lo accept; tcp dport {LMTP} drop; }}; }}'

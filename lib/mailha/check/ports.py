@@ -61,7 +61,7 @@ def site_ports(machine: Machine, site: Contents) -> set[int]:
     ports = observation.public_ports(site)
     listeners = units.listeners(machine) if site.both else {}
     for name in site.both:
-        sockets = listeners.get(name) or listeners.get(f"{name}.service", [])
+        sockets = listeners.get(name if "." in name else f"{name}.service", [])
         ports |= units.ports_of(item for item in sockets if not item.startswith(("127.", "[::1]")))
     return ports
 

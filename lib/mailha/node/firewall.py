@@ -288,8 +288,8 @@ def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequ
         pathlib.Path(machine.root + _FORWARDS[version]).write_text("1")
         commands = []
         for name in sorted(set(bridges.values())):
-            commands += [f"link add name {name} type veth peer name {name} netns {container_thread}",
-                         f"link set dev {name} {_LINK}"]
+            peer = f"peer name {name} netns {container_thread}"
+            commands += [f"link add name {name} type veth {peer}", f"link set dev {name} {_LINK}"]
         ip(*commands, *(f"route add {host} dev {name}" for host, name in bridges.items()))
 
     def contain() -> None:

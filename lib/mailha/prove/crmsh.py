@@ -24,8 +24,9 @@ _CHANGE = re.compile(r"(resource|rsc) (stop|ban|move|migrate|(meta|param|utiliza
                      r"(set|delete))\b|node (attribute|utilization) \S+ (set|delete)\b")
 """Matches the commands outside "configure" that change the configuration for good."""
 
-_OTHER_LEVELS = ("resource", "rsc", "node", "status", "cluster", "corosync", "cib", "cibstatus", "ra",
-                 "options", "history", "maintenance", "report", "sbd", "site", "verify", "help")
+_OTHER_LEVELS = ("resource", "rsc", "node", "status", "cluster", "corosync", "cib", "cibstatus",
+                 "ra", "options", "history", "maintenance", "report", "sbd", "site", "verify",
+                 "help")
 """The first words of the commands of crm, other than "configure"."""
 
 _VALUE_OPTIONS = ("-c", "--cib", "-D", "--display", "-H", "--history", "-o", "--opt")
@@ -144,6 +145,7 @@ def from_script(commands: Sequence[Command]) -> str:
         elif words[0] == "configure":
             lines.append(words[1] if len(words) == 2 else shlex.join(words[1:]))
         elif words[0] not in _OTHER_LEVELS or _CHANGE.match(" ".join(words)):
-            raise errors.Failed(f"line {command.line}: cannot interpret 'crm {' '.join(words[:2])}'",
+            start = " ".join(words[:2])
+            raise errors.Failed(f"line {command.line}: cannot interpret 'crm {start}'",
                                 remedy="write it as 'crm configure ...' in a copy of the script")
     return "\n".join(lines)

@@ -630,7 +630,7 @@ def _split_sections(words: Sequence[str]) -> dict[str, list[str]]:
 
 def _parse_assignments(words: Sequence[str]) -> dict[str, str]:
     """Return words of the form NAME=VALUE as a dictionary. Raises _UnexpectedWord for another."""
-    values = {}
+    values: dict[str, str] = {}
     for word in words:
         name, equals, value = word.partition("=")
         if not name or not equals:

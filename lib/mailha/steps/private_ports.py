@@ -232,7 +232,7 @@ def close(pair: Pair, node: Node, model: Node, allowed: Clients) -> str:
             trusted += member.call(_trusted, floating=floating)
         node.write(FILE, closed_ports.file_text({EVERY_PORT: trusted, **added}, before))
     node.call(_load, floating=floating)
-    ports = describe(sorted({*listed, *allowed}, key=int))
+    ports = describe(sorted(map(int, {*listed, *allowed})))
     return f"{node.name} closes {ports} at all its addresses: see {FILE} there"
 
 

@@ -19,13 +19,14 @@ UNKNOWN_FIREWALL = "unknown-firewall"
 
 
 def ask(terminal: Terminal, questions: Questions, pair: Pair, *, reuse: bool) -> None:
-    """Offer to close the ports that the pair would expose. Raises FatalError if they are unknown."""
+    """Offer to close the ports that the pair would expose. Raises FatalError."""
     if reuse and questions.known(CLOSE_PORTS):
         return
     try:
         exposed = private_ports.exposed(pair, pair.active, is_single=True)
     except CommandFailed as error:
-        _accept_unknown(terminal, questions, f"it is unknown which ports the firewall closes {error}")
+        problem = f"it is unknown which ports the firewall closes {error}"
+        _accept_unknown(terminal, questions, problem)
         return
     questions.forget(UNKNOWN_FIREWALL)
     for node, allowed in exposed.items():
