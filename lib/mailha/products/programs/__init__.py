@@ -20,7 +20,6 @@ from mailha.products.programs.others import (
     FAIL2BAN,
     IREDAPD,
     OTHER_MTAS,
-    POSTGRESQL,
     REDIS,
 )
 from mailha.products.programs.pipes import (
@@ -88,7 +87,6 @@ TABLE = (
     EXIM_TO_CYRUS,
     EXIM_TO_KOPANO,
     REDIS,
-    POSTGRESQL,
     FAIL2BAN,
     IREDAPD,
     OTHER_MTAS,
