@@ -57,8 +57,10 @@ These answers are rarely needed:
   mail             the machine that holds the mail now (the one with messages)
   erase            disks to erase although they hold data (none)
   unencrypted      whether encrypted data may move to an unencrypted disk (no)
-  close-ports      whether a new pair closes, at the floating address, the
-                   ports that the firewall closes today (yes)
+  close-ports      whether a new pair closes, at each address of both nodes,
+                   the ports that the firewall closes today (yes)
+  unknown-firewall  whether to continue although setup cannot tell which ports
+                   the firewall closes (no)
   cluster, load    whether to create the cluster, and to migrate the mail (yes)
   reset.NODE       whether to restart a machine to test its fencing (yes)
   machine          services, packages and paths that belong to the machine,
@@ -81,6 +83,7 @@ QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", HELP, re.MULTI
 YES_NO_QUESTIONS = ("cluster", "load", "reset.NODE", "selinux", "containers", "snaps",
                     running_pair.CONVERT,
                     running_pair.POSTFIX, watchdog_questions.SOFTDOG, "close-ports",
+                    "unknown-firewall",
                     routed_questions.TEST)
 """The questions whose answer is yes or no."""
 

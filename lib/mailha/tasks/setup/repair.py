@@ -13,6 +13,7 @@ from mailha.products import programs
 from mailha.services.contents import PARTS
 from mailha.site.model import Pair
 from mailha.steps import cluster, config_sync, corosync, link_check, local_mail, units, users
+from mailha.steps.private_ports import ClosePorts
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps.clients import AddClientResources
 from mailha.tasks.setup.steps.fence_parameters import LeaveFencedMachinesOff, LimitEarlyLevels
@@ -82,6 +83,7 @@ REPAIRS: dict[Kind, Callable[[Pair, Node], list[Step]]] = {
     catalog.SITE_SETTING_OF_NODE: _settings,
     catalog.LOCAL_RELAY: _relay,
     catalog.SITE_READABLE: lambda pair, node: [CloseParents(pair)],
+    catalog.FIREWALL_DIFFERS: lambda pair, node: [ClosePorts(pair)],
     catalog.CLIENTS: lambda pair, node: [AddClientResources(pair)],
     catalog.STOP_ORDER: lambda pair, node: [StopMtaFirst(pair.active)],
     catalog.LINK_CHECK: lambda pair, node: [link_check.IgnoreCarrier(pair.active)],
