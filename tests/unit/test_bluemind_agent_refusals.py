@@ -79,6 +79,17 @@ def test_local_backup_queue_is_a_warning_since_release_5(make_bluemind: Make) ->
     assert "/var/cache/bm-core" not in old.start().log
 
 
+def test_disk_on_which_a_power_cut_empties_messages_is_refused(make_bluemind: Make) -> None:
+    old = make_bluemind("4.9")
+    old.machine.mount("/var/spool/bm-hsm", "btrfs", "/dev/san")
+    old.started()
+    new = make_bluemind("5.1")
+    new.machine.mount("/var/spool/bm-hsm", "btrfs", "/dev/san")
+    new.refuses(5, "a power cut would empty recent messages", "/var/spool/bm-hsm/data")
+    new.machine.mount("/var/spool/bm-hsm", "btrfs", "/dev/san", "rw,sync")
+    new.started()
+
+
 def test_read_only_directory_is_refused(mailnode: Node) -> None:
     mailnode.machine.mount("/var/spool/cyrus", "ext4", "/dev/san", "ro")
     mailnode.refuses(1, "/var/spool/cyrus", "read-only")

@@ -71,12 +71,28 @@ def test_synchronous_file_system_needs_no_flag(unsynced: Node, kind: str, option
     assert answer.code == 0 and not walks(unsynced) and "power loss" not in answer.log
 
 
-@pytest.mark.parametrize("trouble", ["btrfs", "dead disk", "no chattr"])
+@pytest.mark.parametrize("kind", ["btrfs", "f2fs", "gfs2"])
+def test_disk_on_which_a_power_cut_empties_messages_is_refused(node: Node, kind: str) -> None:
+    node.machine.mount(str(node.data), kind, "/dev/drbd1")
+    node.refuses(5, "a power cut would empty recent messages", "mount it with the 'sync' option")
+    assert node.call("validate-all", level=10).code == 5
+    node.machine.mount(str(node.data), kind, "/dev/drbd1", "rw,sync")
+    node.started()
+
+
+def test_zfs_is_refused_until_it_syncs_each_write(node: Node) -> None:
+    node.machine.mount(str(node.data), "zfs", "tank/mail")
+    node.machine.children.answer(["zfs", "get"], stdout=b"standard\n")
+    node.refuses(5, "zfs set sync=always tank/mail")
+    node.machine.children.answer(["zfs", "get"], stdout=b"always\n")
+    answer = node.start()
+    assert answer.code == 0 and "power" not in answer.log
+
+
+@pytest.mark.parametrize("trouble", ["dead disk", "no chattr"])
 def test_start_succeeds_if_the_flag_cannot_be_set(unsynced: Node, trouble: str) -> None:
     """One warning names the risk and the remedy."""
-    if trouble == "btrfs":
-        unsynced.machine.mount(str(unsynced.data), "btrfs", "/dev/drbd1")
-    elif trouble == "dead disk":
+    if trouble == "dead disk":
         unsynced.machine.children.answer(["find"], takes=1e6)
     else:
         unsynced.machine.children.answer(["find"], code=1,

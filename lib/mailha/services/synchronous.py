@@ -12,6 +12,8 @@ flag and are written synchronously (measured: 100 of 100 were intact).
 
 from __future__ import annotations
 
+import shlex
+
 from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.commands import ChildFailed
@@ -19,6 +21,23 @@ from mailha.node.machine import Machine
 
 # File systems on which files inherit the 'S' flag. On btrfs and tmpfs they do not (measured).
 _INHERITING_FILE_SYSTEMS = ("ext2", "ext3", "ext4", "xfs")
+_KINDS_ON_DISKS = (mounts.DISK, mounts.CLUSTER, mounts.POOL)
+
+
+def require_possible(machine: Machine, path: str, timeout: float) -> None:
+    """Raise errors.NotAllowedHere if a power cut would empty the new files below a directory."""
+    mount = paths.locate(machine, path, timeout).mount
+    if mount.fstype in _INHERITING_FILE_SYSTEMS:
+        return
+    if mounts.kind_of(mount.fstype) not in _KINDS_ON_DISKS:
+        return
+    if _is_synchronous_mount(machine, mount, timeout):
+        return
+    remedy = "mount it with the 'sync' option, or use ext4 or XFS"
+    if mount.fstype == "zfs":
+        remedy = f"run 'zfs set sync=always {shlex.quote(mount.source)}'"
+    raise errors.NotAllowedHere(
+        f"a power cut would empty recent messages: {path} is on {mount.fstype}", remedy=remedy)
 
 
 def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
@@ -31,7 +50,7 @@ def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
     """
     deadline = machine.clock.monotonic() + timeout
     mount = paths.locate(machine, path, timeout / 4).mount
-    if _is_synchronous_mount(mount):
+    if _is_synchronous_mount(machine, mount, timeout / 4):
         return True
     if mount.fstype not in _INHERITING_FILE_SYSTEMS:
         raise _not_synchronous(path, levels, f"{mount.fstype} does not support chattr +S")
@@ -50,15 +69,21 @@ def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
 def is_enabled(machine: Machine, path: str, timeout: float, levels: int = 2) -> bool:
     """Return True if new files are written synchronously, or if that is unknown. See enable()."""
     try:
-        if _is_synchronous_mount(paths.locate(machine, path, timeout).mount):
+        if _is_synchronous_mount(machine, paths.locate(machine, path, timeout).mount, timeout):
             return True
         return not _without_flag(machine, path, levels, timeout)
     except (ChildFailed, paths.DiskTimedOut):
         return True
 
 
-def _is_synchronous_mount(mount: mounts.Mount) -> bool:
+def _is_synchronous_mount(machine: Machine, mount: mounts.Mount, timeout: float) -> bool:
     """Return True if the mount writes every file when it is closed or earlier, as NFS does."""
+    if mount.fstype == "zfs":
+        query = ["zfs", "get", "-H", "-o", "value", "sync", mount.source]
+        try:
+            return machine.children.run(query, timeout=timeout).stdout.strip() == b"always"
+        except ChildFailed:
+            return True     # a doubt must not stop the mail
     return "sync" in f"{mount.options},{mount.super_options}".split(",") \
         or mount.fstype.startswith("nfs")
 

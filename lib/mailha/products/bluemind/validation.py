@@ -17,6 +17,7 @@ from mailha.products.bluemind.configuration import NAME, BmIni, parse, why_addre
 from mailha.products.bluemind.group import (LMTPD, disabled_marker_path, is_disabled, service,
                                             services, version, with_programs)
 from mailha.products.bluemind.profile import ReleaseProfile
+from mailha.services import synchronous
 from mailha.services.data import NotMounted
 from mailha.services.parameters import disk_timeout, optional_services
 from mailha.services.service import Group, Service
@@ -170,8 +171,14 @@ class BlueMindValidation(Validation):
         return [mount_point for part in parts for mount_point in self.mounts_of(part)]
 
     def data(self) -> Iterator[errors.MailhaError]:
-        """Yield an error for unmounted directories, and warn of user data on the root disk."""
+        """Yield an error for unfit directories, and warn of user data on the root disk."""
         yield from super().data()
+        if profile.CORE in self.names:
+            try:
+                for path in self.release.unsynced:
+                    synchronous.require_possible(self._machine, path, disk_timeout(self._call))
+            except errors.MailhaError as error:
+                yield error
         if profile.CORE not in self.names or self._call.parameters["shared_dirs"] \
                 or not self._call.parameters["require_mount"]:
             return

@@ -115,6 +115,17 @@ class KopanoValidation(Validation):
                            f"'chmod 640 {shlex.quote(path)}'")
         return failures
 
+    def data(self) -> Iterator[errors.MailhaError]:
+        """Yield an error for data that are not mounted, or that a power cut would empty."""
+        yield from super().data()
+        if "server" not in self.names or "server" not in self.configurations:
+            return
+        try:
+            for path in self.configurations["server"].data_paths:
+                synchronous.require_possible(self._machine, path, disk_timeout(self._call))
+        except errors.MailhaError as error:
+            yield error
+
     def data_paths(self) -> Iterator[tuple[str, str]]:
         """Yield each directory that holds mail, with the configuration file that specifies it."""
         for name in self.names:
