@@ -68,15 +68,15 @@ def test_correct_or_remote_server_socket_is_accepted(node: Node, name: str, valu
     assert "does not listen at" not in node.started().call("validate-all", level=10).log
 
 
-def test_attachment_storage_auto_on_the_system_disk_is_a_warning(node: Node) -> None:
-    """With "auto" the attachments may be in the database, so a refusal could stop healthy mail."""
+@pytest.mark.parametrize("storage", ["files", "auto"])
+def test_attachments_on_the_system_disk_are_refused(node: Node, storage: str) -> None:
+    """With "auto", a new database selects files, which a failover would leave behind."""
     text = node.machine.files.content["/etc/kopano/server.cfg"].decode()
     text = text.replace(str(node.data), "/srv/kopano")
-    node.write("server", text)
-    node.refuses(1, "/srv/kopano/attachments")
-    node.write("server", text.replace("storage = files", "storage = auto"))
-    answer = node.start()
-    assert answer.code == 0 and "attachments will be missing after a failover" in answer.log
+    node.write("server", text.replace("storage = files", f"storage = {storage}"))
+    node.refuses(1, "/srv/kopano/attachments", "root file system")
+    node.write("server", text.replace("storage = files", "storage = database"))
+    node.started()
 
 
 def test_unremovable_leftover_does_not_fail_the_start(node: Node) -> None:

@@ -8,7 +8,6 @@ from typing import Iterator
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node import paths
 from mailha.node.machine import Machine
 from mailha.products.kopano import files
 from mailha.products.kopano.configuration import ServiceConfiguration
@@ -132,12 +131,8 @@ class KopanoValidation(Validation):
             configuration = self.configurations.get(name)
             if configuration is None:
                 continue
+            source = configuration.path
+            if configuration.value("attachment_storage", "") == "auto":
+                source += " (attachment_storage = auto)"
             for path in configuration.data_paths:
-                if configuration.value("attachment_storage", "") != "auto":
-                    yield path, configuration.path
-                elif paths.locate(self._machine, path,
-                                  disk_timeout(self._call)).mount.mount_point == "/":
-                    self._call.log.warning(
-                        f"{path} is on the node's root file system, and {configuration.path} has "
-                        "attachment_storage = auto: if the database selects file storage, "
-                        "attachments will be missing after a failover")
+                yield path, source
