@@ -153,16 +153,28 @@ def test_unknown_directory_layout_does_not_refuse_the_start(node):
     assert node.start().code == 0
 
 
-def test_mailboxes_on_a_slow_disk_are_compared_after_the_start(node):
+def test_upgrade_is_refused_while_a_slow_disk_prevents_the_check(node):
     node.machine.children.hanging.add("check_mailboxes")
-    drop_carl(node)
-    assert "user.carl" in tool(node).out
+    node.refuses(5, "cannot check whether the upgrade drops mailboxes", "start timeout")
+    node.machine.files.locked.clear()       # the agent's process has ended
+    node.machine.children.hanging.clear()
+    assert node.start().code == 0
 
 
-def test_unreadable_mailbox_list_does_not_refuse_the_start(node):
+def test_upgrade_is_refused_while_the_mailbox_list_is_unreadable(node):
     node.machine.children.answer([f"{BIN}/cyr_dbtool"], code=75)
-    answer = node.start()
-    assert answer.code == 0 and "cannot check whether the upgrade drops mailboxes" in answer.log
+    node.refuses(5, "cannot check whether the upgrade drops mailboxes", "cannot read")
+    node.machine.files.locked.clear()       # the agent's process has ended
+    node.machine.children.answer([f"{BIN}/cyr_dbtool"], stdout=OLD.encode())
+    assert node.start().code == 0
+
+
+def test_flat_mailbox_list_is_checked_too(node, tmp_path):
+    (tmp_path / "cyrus-server1/data/conf/mailboxes.db").write_text(OLD)
+    node.one.imapd_text += "mboxlist_db: flat\n"
+    node.write(node.one)
+    assert node.start().code == 0
+    assert any(list(ran.argv[-2:]) == ["flat", "show"] for ran in node.machine.children.ran)
 
 
 @pytest.mark.parametrize("before, safe", [

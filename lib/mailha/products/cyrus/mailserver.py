@@ -209,11 +209,8 @@ class Cyrus(MailServer):
         if last_release is not None and imapd is not None and self._installed is not None \
                 and upgrade.upgrades_list(last_release.version, self._installed):
             tool = f"{instance.program.rpartition('/')[0]}/cyr_dbtool"
-            try:
-                upgrade.check_upgrade(self.machine, imapd, [tool, "-C", instance.configuration],
-                                      self.call.parameters["user"], self.call.time_left() / 4)
-            except errors.Failed as error:
-                self.call.log.warning(f"cannot check whether the upgrade drops mailboxes: {error}")
+            upgrade.check_upgrade(self.machine, imapd, [tool, "-C", instance.configuration],
+                                  self.call.parameters["user"], self.call.time_left() / 4)
 
     def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last two errors that the master logged before it exited; "" if none.

@@ -13,7 +13,6 @@ mailboxes stay in that file, so that they are still reported after a failover.
 
 from __future__ import annotations
 
-import contextlib
 import glob
 import os
 import pickle
@@ -130,15 +129,22 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
     user: Cyrus's user.
     timeout: in seconds.
 
-    Raises errors.NotAllowedHere, naming the mailboxes that would be dropped.
-    Raises errors.Failed if the list cannot be read.
+    Raises errors.NotAllowedHere if a mailbox would be dropped, or if that cannot be checked.
+    Raises errors.Failed if the names cannot be saved.
     """
     path = next((use.path for use in imapd.uses if use.key == "mboxlist_db_path"),
                 f"{imapd.directory}/mailboxes.db")
 
     def database_type() -> bytes:
-        with open(machine.root + path, "rb") as file:
-            return b"skiplist" if b"skiplist" in file.read(32) else b"twoskip"
+        try:
+            with open(machine.root + path, "rb") as file:
+                header = file.read(32)
+        except FileNotFoundError:
+            return b""
+        for name in (b"skiplist", b"twoskip"):
+            if name in header:
+                return name
+        return imapd.value("mboxlist_db", "twoskip").encode()
 
     def check_mailboxes() -> bytes:
         return pickle.dumps(_predict_dropped(machine.root, imapd, mailboxes, user))
@@ -146,22 +152,22 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
     deleted_prefix = imapd.value("deletedprefix", "DELETED") + "."
     try:
         backend = paths.access_in_child(machine, path, database_type, timeout / 4).decode()
+        if not backend:
+            return      # without a list, no mailbox can be dropped from it
         output = machine.children.run(
             [*command, path, backend, "show"], environment={**ENVIRONMENT, "CYRUS_USER": user},
             timeout=timeout / 2).stdout.decode("utf-8", "replace")
         mailboxes = [mailbox for mailbox in parse(output)
                      if not split_domain(mailbox.name)[1].startswith(deleted_prefix)]
-        # Save the names first, so that they can be compared later even if the rest times out.
-        save_expected_mailboxes(machine, imapd, [mailbox.name for mailbox in mailboxes])
         lost: dict[str, str] = pickle.loads(
             paths.access_in_child(machine, path, check_mailboxes, timeout))
-    except ChildFailed as error:
-        raise errors.Failed(f"cannot read {path}: {error.reason}") from None
+    except errors.Failed as error:
+        raise errors.NotAllowedHere(
+            f"cannot check whether the upgrade drops mailboxes: cannot read {path} or its "
+            f"mailboxes: {error.reason}",
+            remedy="correct the cause, or raise the start timeout for a slow disk; the previous "
+                   "release can still start") from None
     if lost:
-        # The upgrade will not happen, so remove the names. Ignore a failure to do so, because the
-        # caller only logs errors.Failed and would go on with the start.
-        with contextlib.suppress(errors.Failed):
-            save_expected_mailboxes(machine, imapd, [])
         names = list(lost)
         more = f" and {len(lost) - MAX_NAMES} more" if len(lost) > MAX_NAMES else ""
         raise errors.NotAllowedHere(
@@ -170,6 +176,7 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
             remedy="start the previous release, on the other node or after downgrading this one; "
                    "then correct the mailbox's owner, run 'reconstruct' on it, or delete it, and "
                    "try again")
+    save_expected_mailboxes(machine, imapd, [mailbox.name for mailbox in mailboxes])
 
 
 # The names from before the upgrade
