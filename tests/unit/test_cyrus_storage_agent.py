@@ -436,6 +436,18 @@ def split(node: CyrusNode) -> CyrusNode:
     return node
 
 
+def test_soft_nfs_refuses_the_start_and_leaves_a_running_server_alone(split: CyrusNode) -> None:
+    serving(split, policy="split")
+    split.unmount("/var/lib/cyrus")
+    split.mount("/var/lib/cyrus", "nfs4", "nas:/lib", "rw,soft")
+    result = split.monitor(policy="split")
+    assert result.code == 190 and "'soft'" in result.reason
+    assert split.stop().code == 0 and split.start(policy="split").code == 5
+    split.unmount("/var/lib/cyrus")
+    split.mount("/var/lib/cyrus", "nfs4", "nas:/lib", "rw,hard")
+    serving(split, policy="split")
+
+
 def test_split_allows_messages_on_nfs_with_a_warning(split: CyrusNode) -> None:
     result = split.start(policy="split")
     assert result.code == 0

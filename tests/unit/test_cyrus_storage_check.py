@@ -298,9 +298,18 @@ def test_allowed_nfs_is_a_warning(tree: StorageTree) -> None:
         "but Cyrus advises against it"]
 
 
-@pytest.mark.parametrize("option", ["soft", "softerr", "nolock", "local_lock=all",
-                                    "local_lock=posix", "local_lock=flock"])
-def test_nfs_options_that_lose_mail_are_warnings(tree: StorageTree, option: str) -> None:
+@pytest.mark.parametrize("point", [SPOOL, SPOOL + "/user"])
+@pytest.mark.parametrize("option", ["soft", "softerr"])
+def test_nfs_that_gives_up_writes_is_refused(tree: StorageTree, point: str, option: str) -> None:
+    nfs(tree, SPOOL)
+    nfs(tree, point, f"rw,vers=3,{option}")
+    verdict = check_path(tree, rule=ANY_LASTING)
+    assert not verdict.fit and f"'{option}'" in verdict.reason and "'hard'" in verdict.remedy
+
+
+@pytest.mark.parametrize("option", ["nolock", "local_lock=all", "local_lock=posix",
+                                    "local_lock=flock"])
+def test_nfs_without_shared_locks_is_a_warning(tree: StorageTree, option: str) -> None:
     nfs(tree, SPOOL, f"rw,vers=3,{option}")
     verdict = check_path(tree, rule=ANY_LASTING)
     assert verdict.fit and any(f"'{option}'" in warning for warning in verdict.warnings)

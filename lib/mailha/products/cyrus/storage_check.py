@@ -39,15 +39,10 @@ LINK_TIMEOUT = 5.0
 WRITABLE = "it must be writable"
 """The rule that a read-only mount breaks."""
 
-_UNSAFE_NFS_OPTIONS = {
-    "soft": "a write fails when the server is slow, and mail is lost",
-    "softerr": "a write fails when the server is slow, and mail is lost",
-    "nolock": "the other node does not see its locks",
-    "local_lock=all": "the other node does not see its locks",
-    "local_lock=posix": "the other node does not see its locks",
-    "local_lock=flock": "the other node does not see its locks",
-    "async": "the server acknowledges writes before they are on its disk",
-}
+_SOFT_NFS_OPTIONS = ("soft", "softerr")
+"""With these, the client gives up a write that the server has not answered in time."""
+
+_LOCAL_LOCK_OPTIONS = ("nolock", "local_lock=all", "local_lock=posix", "local_lock=flock")
 
 _EXISTS, _MISSING, _UNKNOWN = b"+", b"-", b"?"
 
@@ -62,7 +57,7 @@ class Verdict:
     fit: True if the rule is met. If not, reason and remedy describe the problem and what to do.
     mild: True if the path is unfit, but a running mail server can keep working. This is the case if
         the only problem is a mount of the wrong type below the path, or a device other than the
-        configured one, or an outage.
+        configured one, or a soft NFS mount, or an outage.
     is_outage: True if its multipath map has no path.
     damage: the errors that the file system has recorded, "" for none.
     warnings: settings that are allowed but not recommended.
@@ -310,7 +305,8 @@ class _PathCheck:
         self.verdict.type = mount.fstype
         self.verdict.source = mount.source
         if self._is_allowed(mount) and self._is_separate(mount) and self._is_writable(mount) \
-                and self._devices_are_allowed(mount) and self._is_expected(mount, device):
+                and self._devices_are_allowed(mount) and self._is_expected(mount, device) \
+                and self._keeps_writes(mount):
             if rule.name in LASTING:
                 self._check_submounts(self.verdict.path, real, apart, used)
             self._add_warnings(mount)
@@ -377,6 +373,18 @@ class _PathCheck:
                                     inside=inside, broken=WRITABLE)
         return True
 
+    def _keeps_writes(self, mount: Mount, inside: bool = False) -> bool:
+        """Check that an NFS mount waits for a slow server."""
+        if mounts.kind_of(mount.fstype) is not mounts.NFS:
+            return True
+        for option in mount.super_options.split(","):
+            if option in _SOFT_NFS_OPTIONS:
+                self.verdict.mild = True
+                return self._refuse(mount, f"with '{option}', a slow server loses mail",
+                                    "mount it with the option 'hard'", inside=inside,
+                                    broken="it must be a hard mount")
+        return True
+
     def _devices_are_allowed(self, mount: Mount, inside: bool = False) -> bool:
         """Check the devices under the mount, down to the disks."""
         chain = self._survey.chain(mount, self._rule)
@@ -435,6 +443,8 @@ class _PathCheck:
             if not (self._is_allowed(mount, True) and self._is_separate(mount, True)):
                 self.verdict.mild = True
                 return
+            if not self._keeps_writes(mount, True):
+                return
 
     def _add_warnings(self, mount: Mount) -> None:
         """Add warnings about settings that are allowed but not recommended."""
@@ -443,8 +453,10 @@ class _PathCheck:
             warnings.append(f"'{self.verdict.path}' is on NFS ('{mount.source}'): the rule allows "
                             "it, but Cyrus advises against it")
             options = mount.super_options.split(",")
-            warnings.extend(f"'{mount.mount_point}' is mounted with '{option}': {why}"
-                            for option, why in _UNSAFE_NFS_OPTIONS.items() if option in options)
+            for option in _LOCAL_LOCK_OPTIONS:
+                if option in options:
+                    warnings.append(f"'{mount.mount_point}' is mounted with '{option}': the other "
+                                    "node does not see its locks")
         table = self._survey.table
         warnings.extend(
             f"the path '{self.verdict.real}' passes through {parent.fstype} '{parent.source}' at "
