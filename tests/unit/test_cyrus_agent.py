@@ -689,6 +689,24 @@ def test_partition_on_the_root_file_system_is_refused(node: Node, tmp_path: Path
     node.refuses(1, "node's root file system", f"{tmp_path}/old")
 
 
+def test_sieve_scripts_that_a_failover_would_leave_behind_are_refused(node: Node) -> None:
+    """Without sievedir, timsieved stores them in /usr/sieve."""
+    with_sievedir = node.one.imapd_text
+    node.one.imapd_text = with_sievedir.replace("sievedir:", "# sievedir:")
+    node.write(node.one)
+    node.refuses(1, "without sievedir", "/usr/sieve")
+    node.one.imapd_text = with_sievedir
+    node.write(node.one)
+    assert node.start().code == 0
+
+
+def test_server_without_timsieved_needs_no_sievedir(node: Node) -> None:
+    node.one.imapd_text = node.one.imapd_text.replace("sievedir:", "# sievedir:")
+    node.write(node.one)
+    edit(node, 'cmd="timsieved', 'cmd="imapd')
+    assert node.call("validate-all", level=10).code == 0
+
+
 def test_validate_all_reports_why_a_start_would_be_refused(node: Node) -> None:
     assert node.call("validate-all", level=10).code == 0
     edit(node, '"192.0.2.11:24"', '"*:24"')

@@ -164,6 +164,7 @@ class Imapd:
     uses: all paths in file order, followed by the default paths.
     metadata_files: the values of metapartition_files.
     warnings: messages for the log.
+    lacks_sievedir: True if Sieve scripts would be stored in SIEVE_DEFAULT.
 
     Raises ConfigurationUnusable if configdirectory is not set, or if a path is ambiguous.
     """
@@ -177,6 +178,7 @@ class Imapd:
         self._with_metadata: set[str] = set()
         self.metadata_files: frozenset[str] = frozenset()
         self.warnings: list[str] = []
+        self.lacks_sievedir = False
         # Use the option without a prefix. A prefixed one applies only to a single service.
         directory = next((option for option in options if option.key == DIRECTORY), None)
         if directory is None:
@@ -208,6 +210,7 @@ class Imapd:
         if _is_on(by_key.get("sieveusehomedir")):
             self.uses = [use for use in self.uses if use.purpose != SCRIPTS]
         elif not any(use.purpose == SCRIPTS for use in self.uses):
+            self.lacks_sievedir = True
             # An error would refuse the start of a site without Sieve, over an unused directory.
             self.warnings.append(f"{path} has no sievedir: the users' Sieve scripts are stored in "
                                  f"Cyrus's default, {SIEVE_DEFAULT}, and do not move with the "

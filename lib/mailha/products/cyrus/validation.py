@@ -16,8 +16,8 @@ from mailha.node.sockets import listens
 from mailha.products.cyrus import config_reader, conflicts, files, master
 from mailha.products.cyrus.conflicts import PathClaim
 from mailha.products.cyrus.group import NAME, Configurations, CyrusInstance
-from mailha.products.cyrus.imapd import (TRANSIENT, ConfigurationForbidden, ConfigurationMissing,
-                                         ConfigurationUnusable, Imapd)
+from mailha.products.cyrus.imapd import (SIEVE_DEFAULT, TRANSIENT, ConfigurationForbidden,
+                                         ConfigurationMissing, ConfigurationUnusable, Imapd)
 from mailha.services import records
 from mailha.services.parameters import disk_timeout
 from mailha.services.service import SYSTEMD, Group, Listening, Service
@@ -135,9 +135,15 @@ class CyrusValidation(Validation):
 
     def data_paths(self) -> Iterator[tuple[str, str]]:
         """Yield each path with persistent data, and the file that sets it."""
-        for use in self.configurations.imapd.uses if self.configurations.imapd is not None else ():
+        imapd = self.configurations.imapd
+        if imapd is None:
+            return
+        for use in imapd.uses:
             if use.purpose != TRANSIENT:
                 yield use.path, self.instance.configuration
+        offers_sieve = any(entry.program == "timsieved" for entry in self.configurations.entries)
+        if offers_sieve and imapd.lacks_sievedir:
+            yield SIEVE_DEFAULT, f"{self.instance.configuration}, without sievedir,"
 
     def software(self) -> Iterator[errors.MailhaError]:
         """Report a missing systemd unit.
