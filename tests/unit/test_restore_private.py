@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import shutil
 from pathlib import Path
@@ -54,11 +55,25 @@ def test_umask_of_the_extraction_locks_no_service_out(saved, tmp_path):  # noqa:
     assert closed_after_restore(saved, tmp_path / "fresh") == {}
 
 
-def test_extracted_backup_that_all_users_can_enter_is_noticed(saved, public):  # noqa: F811
+def test_extracted_backup_that_all_users_can_enter_is_closed(saved, public):  # noqa: F811
     top = shutil.copytree(saved, public / "restore")
     assert ExtractedBackup(str(top)).is_readable_by_all
-    top.chmod(0o700)
+    ExtractedBackup(str(top)).make_private()
+    assert top.stat().st_mode & 0o777 == 0o700
     assert not ExtractedBackup(str(top)).is_readable_by_all
+
+
+def test_open_backup_on_a_read_only_disk_is_refused(saved, public, monkeypatch):  # noqa: F811
+    def read_only(path, mode):
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    top = shutil.copytree(saved, public / "mnt/restore")
+    with monkeypatch.context() as patch:
+        patch.setattr("os.chmod", read_only)
+        with pytest.raises(errors.Failed, match="below a directory that only root can enter"):
+            ExtractedBackup(str(top)).make_private()
+    top.parent.chmod(0o700)
+    ExtractedBackup(str(top)).make_private()
 
 
 def test_copy_by_rsync_without_parents_is_refused_with_the_cause(saved):  # noqa: F811

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from fake_pair import FakePair, interrupted, serving_pair
 from fake_pair.interruptions import abort, kill
-from fake_pair.restore import ASIDE, DATA
+from fake_pair.restore import ASIDE, CLOSED, DATA
 from test_task_setup import SETUP, two_machines
 
 from mailha.common import errors
@@ -77,6 +77,12 @@ def test_unfinished_restore_is_reported_and_excludes_another_one():
     assert "a restore is unfinished" in pair.run("backup -- true").err
     assert "alice has the mail disk" in pair.run(RESTORE, on="bob").err
     assert served(pair) == "nothing"
+
+
+def test_restore_closes_the_backup_to_other_users():
+    pair = with_data()
+    assert pair.run("restore /backup --dry-run").code == 0 and not pair.alice.read(CLOSED)
+    assert pair.run(RESTORE).code == 0 and pair.alice.read(CLOSED) == "/backup"
 
 
 def test_data_are_not_exchanged_under_a_service_that_survives_the_ban(monkeypatch):

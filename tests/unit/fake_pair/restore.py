@@ -20,6 +20,9 @@ from mailha.tasks.restore.extracted import BEFORE, WORK
 
 DATA, ASIDE = "/data", f"/{BEFORE}"
 
+CLOSED = "/closed-backup"
+"""Names the backup that the restore has closed to other users."""
+
 RESTORE = "mailha.tasks.restore"
 
 
@@ -37,6 +40,7 @@ def backup(directory, ignored=()):
         is_described=True,
         facts=SimpleNamespace(failed_dumps={}),
         is_readable_by_all=False,
+        make_private=lambda: here().write(CLOSED, directory),
         site=Contents(address="192.0.2.200"),
         cib=cib.parse(b'<configuration><nodes><node id="1" uname="a"/></nodes></configuration>'),
         dumps_to_load=lambda: ["mariadb"],

@@ -134,6 +134,19 @@ class ExtractedBackup:
         """True if all users can enter it. tar creates parents such as root/ with mode 0755."""
         return parents.is_reachable(f"{self.directory}/etc")
 
+    def make_private(self) -> None:
+        """Let only the owner enter the backup, if all users can."""
+        if not self.is_readable_by_all:
+            return
+        try:
+            os.chmod(self.directory, 0o700)
+        except OSError as error:
+            raise errors.Failed(
+                f"all users can read the backup in {self.directory}, and its mode cannot be "
+                f"changed: {error.strerror}",
+                remedy="move or mount it below a directory that only root can enter",
+            ) from None
+
     def closed_parents(self) -> list[Any]:
         """Return Description.parents. For a backup of 1.2, only the extracted files can tell."""
         # Where the backup lacks a parent, the umask has decided. That may have closed all of them.
