@@ -189,11 +189,25 @@ def test_comparison_without_input_is_reported_before_and_at_the_end(function, an
     pair = half_upgraded()
     assert "is compared" not in run(pair, "bob", 0, "update --release --dry-run")
     pair.alice.functions[function] = lambda machine, **arguments: answer
-    assert text in run(pair, "bob", 0, "update --release --dry-run")
+    command = "update --release --yes --ignore users-not-compared"
+    assert text in run(pair, "bob", 0, command.replace("--yes", "--dry-run"))
     pair.alice.functions["kernel_modules.boot_problems"] = lambda machine: {"no drbd": "install it"}
-    assert text in run(pair, "bob", 1)
+    assert text in run(pair, "bob", 1, command)
     pair.alice.functions["kernel_modules.boot_problems"] = lambda machine: {}
-    assert text in run(pair, "bob", 0).rpartition("allow the site to run on both nodes")[2]
+    output = run(pair, "bob", 0, command)
+    assert text in output.rpartition("allow the site to run on both nodes")[2]
+
+
+@pytest.mark.parametrize("function, answer", [("messages.count", {}), ("delivery.recipients", [])])
+def test_way_back_does_not_end_while_lost_users_would_go_unnoticed(function, answer):
+    pair = half_upgraded()
+    correct = dict(pair.alice.functions)
+    pair.alice.functions[function] = lambda machine, **arguments: answer
+    assert "--ignore users-not-compared" in run(pair, "bob", 1)
+    assert pair.cluster.places(pair.site.server[-1].name) == ["alice"]
+    pair.alice.functions = correct
+    run(pair, "bob", 0)
+    assert_upgraded(pair)
 
 
 def test_soft_bounce_stays_until_a_message_arrives():

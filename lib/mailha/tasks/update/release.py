@@ -55,6 +55,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                 terminal.warn(warning)
             if planned.view.active == planned.second.name:  # the old release can still be asked
                 users = release_steps.ask_for_users(planned)
+                if release_steps.NOT_COMPARED not in options.ignore:
+                    release_steps.require_testable(planned.site.contents.server, *users)
                 for warning in release_steps.untestable(planned.site.contents.server, *users):
                     terminal.warn(warning)
             _introduce(terminal, planned)

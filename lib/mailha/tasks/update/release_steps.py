@@ -31,6 +31,9 @@ MAX_STOP = 900
 """Guarantee: if the task dies in the switchover, the site starts again after so many seconds."""
 
 STOP = f"{RELEASE_PIN}-stop"
+NOT_COMPARED = "users-not-compared"
+"""The name for --ignore that upgrades although VerifyUsers has no input."""
+
 UNVERIFIED = "/var/lib/mailha/release-unverified"
 """On the upgraded node: the warnings about what VerifyUsers cannot test."""
 ROUNDCUBE = "/usr/share/roundcube"
@@ -142,6 +145,23 @@ def ask_for_users(planned: ReleasePlan) -> tuple[dict[str, int], list[str]]:
         timeout=timeout,
     )
     return counts, recipients
+
+
+def require_testable(server: str, counts: dict[str, int], recipients: list[str]) -> None:
+    """Raise errors.Failed if VerifyUsers could miss that the new release has lost the users."""
+    override = f"or upgrade without that comparison with --ignore {NOT_COMPARED}"
+    if server == "dovecot" and not counts:
+        raise errors.Failed(
+            "Dovecot cannot list its users, so a wrong mail directory in the new release would "
+            "not be noticed",
+            remedy=f"make \"doveadm user '*'\" list them, as with iterate_query; {override}",
+        )
+    if not recipients:
+        raise errors.Failed(
+            "mailha has found no recipient that port 25 accepts, so the new release could bounce "
+            "the users' mail unnoticed",
+            remedy=f"make port 25 accept mail for postmaster; {override}",
+        )
 
 
 def untestable(server: str, counts: dict[str, int], recipients: list[str]) -> list[str]:
