@@ -3,12 +3,15 @@
 
 from __future__ import annotations
 
+import shlex
+
 import pytest
 from fake_pair import disks, interrupted, serving_pair
 from fake_pair.machine import BOOT_TIME
 
 from mailha.pair.paths import KEY
 from mailha.services import guards
+from mailha.site import closed_ports
 from mailha.steps import corosync, units
 from mailha.tasks.setup import dissolve
 from mailha.tasks.setup.steps import single
@@ -52,6 +55,22 @@ def test_active_node_serves_alone_even_after_a_reboot(mirror, device, on):
         assert disks.mount_points(alice, device) == ["/var/lib/mailha-disk"]
         assert alice.files.names(f"{guards.DIRECTORY}/redis.service.d") == [single.DROP_IN]
         assert bob.files.exists(guards.path_of("redis.service"))
+
+
+LIST_TABLE = ["nft", "--stateless", "list", "table", "inet", "mailha"]
+TABLE = "table inet mailha {\n\tchain closed_ports {\n\t\ttcp dport 3306 counter drop\n\t}\n}"
+
+
+def test_closed_ports_stay_closed_on_the_single_server():
+    pair = finished_pair()
+    pair.alice.write(closed_ports.FILE, closed_ports.file_text({"3306": []}))
+    pair.alice.children.answer(LIST_TABLE, code=1, stderr=b"Error: No such file or directory")
+    code, _, err = pair.run(UNDO)
+    assert code == 1 and "mailha setup --load-ports" in err and pair.cluster.online
+    pair.alice.children.answer(LIST_TABLE, stdout=TABLE.encode())
+    assert pair.run(UNDO).code == 0
+    start = shlex.split(pair.alice.read(single.SCRIPT).partition("\nstart)\n")[2])
+    assert start[:2] == ["nft", closed_ports.DELETE + TABLE]
 
 
 def test_former_standby_starts_no_service_after_its_guards_are_removed():

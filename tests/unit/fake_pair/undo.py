@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 
 from fake_pair import disks
@@ -16,6 +17,7 @@ run_unchanged(
     "dissolve.recorded_units",
     "dissolve.guarded_units",
     "dissolve.mounted_below",
+    "dissolve.closed_ports",
     "single.write_drop_ins",
     "units.enable",
     "undo.restore_cluster_files",
@@ -31,7 +33,7 @@ def start_at_boot(machine, command):
 def run_site_script(machine):
     """Mount the disks and add the addresses that the script names."""
     start = machine.read(single.SCRIPT).partition("\nstart)\n")[2].partition("    ;;")[0]
-    for words in map(shlex.split, start.splitlines()):
+    for words in map(shlex.split, re.findall(r"(?m)^    ((?:disk|address) .*)", start)):
         if words[0] == "disk":
             device, place = words[1:3]
             assert not disks.mount_points(machine.other, device), "both nodes mount the disk"

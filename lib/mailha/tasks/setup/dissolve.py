@@ -23,13 +23,13 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
 from mailha.pair.keys import remove_keys
-from mailha.pair.node import Node
+from mailha.pair.node import CommandFailed, Node
 from mailha.pair.paths import DIRECTORY
 from mailha.products.catalog import in_cluster
 from mailha.products.postfix.agent import INSTANCE, PLAIN
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, guards, records
-from mailha.site import disks, model
+from mailha.site import closed_ports, disks, model
 from mailha.site.addresses import ip_of, is_address
 from mailha.site.docker import engine
 from mailha.site.model import PING, Pair
@@ -200,6 +200,7 @@ def _script(pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[
     start: list[str] = []
     stop: list[str] = []
     for start_command, stop_command in (
+        *_port_commands(pair.active),
         *_mount_commands(pair, enabled_resources, backing),
         *_address_commands(pair, enabled_resources),
     ):
@@ -210,6 +211,25 @@ def _script(pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[
         f"{single.FUNCTIONS}\n{ADDRESS_FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n"
         f"stop)\n{''.join(stop)}    ;;\nesac\n"
     )
+
+
+def _port_commands(active: Node) -> Iterator[tuple[list[str], list[str]]]:
+    """Yield the command that closes the ports which the node closes now."""
+    if not active.exists(closed_ports.FILE) or not active.call(_closed_ports):
+        return
+    try:
+        table = active.run(["nft", "--stateless", "list", "table", *closed_ports.TABLE.split()])
+    except CommandFailed:
+        raise errors.Failed(
+            f"{closed_ports.FILE} is not in effect on {active.name}; nothing was changed",
+            remedy="run 'mailha setup --load-ports' there",
+        ) from None
+    yield ["nft", closed_ports.DELETE + table], []
+
+
+@remote("dissolve.closed_ports")
+def _closed_ports(machine: Machine) -> list[int]:
+    return sorted(closed_ports.listed(machine))
 
 
 def _mount_commands(

@@ -193,7 +193,7 @@ class LeaveCluster(Step):
         """Return True if the node has no corosync.conf."""
         return not self.node.exists(corosync.FILE)
 
-    def apply(self) -> str | None:
+    def apply(self) -> None:
         """Stop the cluster and archive its files. Raises errors.Failed if a disk stays mounted."""
         if self._is_active:
             # Remove the relay for local mail first. Otherwise stopping the MTA resource would
@@ -207,13 +207,10 @@ class LeaveCluster(Step):
         if self._single.has_watchdog:
             watchdog.disable(self.node)
         watchdog.remove(self.node)
-        had_list = self.node.call(ports.remove)
+        self.node.call(ports.remove)
         remove_secrets(self.node)
         self._disable_cluster()
         self._archive_configuration()
-        if had_list and self._is_active:
-            return f"warning: mailha no longer closes ports; check the firewall of {self.node.name}"
-        return None
 
     def _remove_relay(self) -> None:
         self.node.run(["systemctl", "disable", "--quiet", "--now", "mailha-postfix", "mailha-exim"])
