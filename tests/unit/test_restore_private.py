@@ -44,6 +44,24 @@ def test_fresh_machine_gets_the_closed_parents_that_tar_has_lost(saved, tmp_path
     assert closed_after_restore(saved, tmp_path / "fresh") == CLOSED
 
 
+def test_private_files_are_not_restored_below_an_open_parent(saved, tmp_path):  # noqa: F811
+    original = Machine(str(with_paths(tmp_path / "old", CLOSED)))
+    parents = skeleton.closed_parents(original, PATHS, shared=True)
+    describe(with_paths(saved, {}), paths=PATHS, parents=parents)
+    fresh = tmp_path / "fresh"
+    for name in ("opt", "var/lib"):
+        (fresh / name).mkdir(parents=True)
+    parent = fresh / "var/lib/private"
+    parent.touch()
+    with pytest.raises(errors.Failed, match="cannot close '/var/lib/private'"):
+        ExtractedBackup(str(saved)).close_parents(Machine(str(fresh)))
+    ExtractedBackup(str(saved), ["parents"]).close_parents(Machine(str(fresh)))
+    parent.unlink()
+    parent.mkdir()
+    ExtractedBackup(str(saved)).close_parents(Machine(str(fresh)))
+    assert parent.stat().st_mode & 0o777 == 0o700
+
+
 def test_backup_without_that_record_gives_the_parents_that_it_has(saved, tmp_path):  # noqa: F811
     describe(with_paths(saved, CLOSED), paths=PATHS)
     assert closed_after_restore(saved, tmp_path / "fresh") == CLOSED

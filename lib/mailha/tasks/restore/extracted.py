@@ -155,6 +155,17 @@ class ExtractedBackup:
         paths = topmost({*self.facts.points, *self.facts.paths} - {layout.DIRECTORY})
         return skeleton.closed_parents(self.files, paths, shared=True)
 
+    def close_parents(self, machine: Machine) -> None:
+        """Give a machine the closed directories above the backup's paths."""
+        if failures := skeleton.create(machine, self.closed_parents()):
+            self.refuse(
+                "parents",
+                f"cannot close {errors.join_names(failures)}, so all users could read the "
+                "restored files there",
+                "make that path a directory, and run the command again",
+                "restore them anyway",
+            )
+
     def has(self, path: str) -> bool:
         """Return True if the backup has a directory, and no link leads to it."""
         saved = self.directory + path

@@ -211,7 +211,7 @@ class MachineRestore(Restore):
             changed = [name for name in before if now.get(name, before[name]) != before[name]]
             pairs = ["0:0", *(f"{before[name]}:{now[name]}" for name in changed)]
             owners.append(f"--{kind}map={','.join(pairs)}")
-        failures = skeleton.create(machine, saved.closed_parents())
+        saved.close_parents(machine)
         copied = configuration.copy_from_backup(machine, saved.directory, site, owners)
         if previous := self.record.earlier:
             earlier.discard_files(self, previous, saved, copied)
@@ -224,7 +224,6 @@ class MachineRestore(Restore):
         # The passwords and /etc/hosts come as from a peer, even if that had this machine's name.
         export = {**json.loads(accounts.snapshot(saved.files, site)), "node": "", "keys": {}}
         warnings = accounts.receive(machine, site, json.dumps(export))
-        warnings += [f"warning: cannot close {failure}" for failure in failures]
         if not previous:  # a spare's next merge needs them, to delete what the pair has deleted
             node.remove(accounts.FILE, accounts.BASE)
         warnings += sudo_rules.install(machine, saved.sudo_rules)
