@@ -26,6 +26,9 @@ from mailha.site.docker import engine
 MAX_DOMAINS = 12
 TIMEOUT = 10.0
 
+LOSS_PREFIX = "warning: "
+"""Begins each of setup's remarks that names a missing record."""
+
 _BEHIND_NAT = [ipaddress.ip_network(network) for network in (
     "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")]
 
@@ -158,8 +161,8 @@ def remarks_before_binding(machine: Machine, sources: Sequence[str]) -> list[str
         result = compare(machine, sources, today)
     except errors.MailhaError as error:
         result = DnsComparison([], [error.reason])
-    remarks = [f"warning: {loss}. Other servers may reject mail from it; correct the DNS, if "
-               "possible before the move" for loss in result.losses]
+    remarks = [f"{LOSS_PREFIX}{loss}. Other servers may reject mail from it"
+               for loss in result.losses]
     if result.unknown:
         remarks.append("note: the DNS records for outgoing mail were not fully checked: "
                        + "; ".join(result.unknown))

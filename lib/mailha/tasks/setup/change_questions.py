@@ -22,6 +22,7 @@ from mailha.tasks import roles, task, unit
 from mailha.tasks.setup import (
     change,
     routed_questions,
+    sender_questions,
     timeout_question,
     watchdog,
     watchdog_questions,
@@ -240,6 +241,7 @@ class ChangeQuestions:
                 return False
             change.simulate(steps)
             self._warn(pair, planned)
+            self._ask_about_dns(pair, planned)
             runner.show(steps, self._terminal.line)
             if dry_run or not self._questions.agree("load", "apply the pending steps"):
                 if not dry_run and not self._questions.is_unattended:
@@ -333,6 +335,13 @@ class ChangeQuestions:
                 f"address, or confirm it ('{BMC_CONFIRM_ANSWER}: {address}' in the answers "
                 "file)",
             )
+
+    def _ask_about_dns(self, pair: Pair, planned: PairChange) -> None:
+        """Compare the records of the new addresses. An interrupted change must go on."""
+        unfinished = change.read(self._machine) or PairChange()
+        known = ("", unfinished.address, unfinished.address6, pair.site.ip, pair.site.ip6)
+        new = [ip for ip in (planned.address, planned.address6) if ip not in known]
+        sender_questions.ask_for_change(self._terminal, self._questions, pair, new)
 
     def _warn(self, pair: Pair, planned: PairChange) -> None:
         """Print what users will notice, and what setup cannot change."""

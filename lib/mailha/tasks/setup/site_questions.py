@@ -44,6 +44,7 @@ from mailha.tasks.setup import (
     move,
     network_questions,
     routed_questions,
+    sender_questions,
     system_notes,
     timeout_question,
 )
@@ -156,8 +157,8 @@ class SiteQuestions:
         self._require_movable(pair, site_survey)
         network_questions.ask(self._terminal, self._questions, pair, reuse=self._reuse)
         if not self._reuse:
-            network_questions.warn_of_dns(
-                self._terminal, pair, address_questions.address6(self._questions)
+            sender_questions.ask_for_new_pair(
+                self._terminal, self._questions, pair, address_questions.address6(self._questions)
             )
         self._ask_alerts(pair)
         fencing = FencingQuestions(self._machine, self._terminal, self._questions, self._nodes)
