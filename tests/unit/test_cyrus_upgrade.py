@@ -169,6 +169,14 @@ def test_upgrade_is_refused_while_the_mailbox_list_is_unreadable(node):
     assert node.start().code == 0
 
 
+def test_upgrade_is_checked_where_the_tools_are_not_next_to_the_master(node):
+    """Red Hat has them in /usr/sbin."""
+    node.machine.children.answer([f"{BIN}/cyr_dbtool"], code=127)
+    node.machine.files.put("/usr/sbin/cyr_dbtool", b"")
+    node.machine.children.answer(["/usr/sbin/cyr_dbtool"], stdout=OLD.encode())
+    assert node.start().code == 0
+
+
 def test_flat_mailbox_list_is_checked_too(node, tmp_path):
     (tmp_path / "cyrus-server1/data/conf/mailboxes.db").write_text(OLD)
     node.one.imapd_text += "mboxlist_db: flat\n"

@@ -208,7 +208,8 @@ class Cyrus(MailServer):
             return              # the version check has already accepted this start
         if last_release is not None and imapd is not None and self._installed is not None \
                 and upgrade.upgrades_list(last_release.version, self._installed):
-            tool = f"{instance.program.rpartition('/')[0]}/cyr_dbtool"
+            paths = [f"{directory}/cyr_dbtool" for directory in instance.homes()]
+            tool = next(filter(self.machine.files.exists, paths), paths[0])
             upgrade.check_upgrade(self.machine, imapd, [tool, "-C", instance.configuration],
                                   self.call.parameters["user"], self.call.time_left() / 4)
 
