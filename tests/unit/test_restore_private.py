@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import shutil
 from pathlib import Path
@@ -43,6 +44,24 @@ def test_fresh_machine_gets_the_closed_parents_that_tar_has_lost(saved, tmp_path
     assert closed_after_restore(saved, tmp_path / "fresh") == CLOSED
 
 
+def test_private_files_are_not_restored_below_an_open_parent(saved, tmp_path):  # noqa: F811
+    original = Machine(str(with_paths(tmp_path / "old", CLOSED)))
+    parents = skeleton.closed_parents(original, PATHS, shared=True)
+    describe(with_paths(saved, {}), paths=PATHS, parents=parents)
+    fresh = tmp_path / "fresh"
+    for name in ("opt", "var/lib"):
+        (fresh / name).mkdir(parents=True)
+    parent = fresh / "var/lib/private"
+    parent.touch()
+    with pytest.raises(errors.Failed, match="cannot close '/var/lib/private'"):
+        ExtractedBackup(str(saved)).close_parents(Machine(str(fresh)))
+    ExtractedBackup(str(saved), ["parents"]).close_parents(Machine(str(fresh)))
+    parent.unlink()
+    parent.mkdir()
+    ExtractedBackup(str(saved)).close_parents(Machine(str(fresh)))
+    assert parent.stat().st_mode & 0o777 == 0o700
+
+
 def test_backup_without_that_record_gives_the_parents_that_it_has(saved, tmp_path):  # noqa: F811
     describe(with_paths(saved, CLOSED), paths=PATHS)
     assert closed_after_restore(saved, tmp_path / "fresh") == CLOSED
@@ -57,8 +76,22 @@ def test_umask_of_the_extraction_locks_no_service_out(saved, tmp_path):  # noqa:
 def test_extracted_backup_that_all_users_can_enter_is_closed(saved, public):  # noqa: F811
     top = shutil.copytree(saved, public / "restore")
     assert ExtractedBackup(str(top)).is_readable_by_all
-    assert not ExtractedBackup(str(top)).close_to_others()
+    ExtractedBackup(str(top)).make_private()
+    assert top.stat().st_mode & 0o777 == 0o700
     assert not ExtractedBackup(str(top)).is_readable_by_all
+
+
+def test_open_backup_on_a_read_only_disk_is_refused(saved, public, monkeypatch):  # noqa: F811
+    def read_only(path, mode):
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    top = shutil.copytree(saved, public / "mnt/restore")
+    with monkeypatch.context() as patch:
+        patch.setattr("os.chmod", read_only)
+        with pytest.raises(errors.Failed, match="below a directory that only root can enter"):
+            ExtractedBackup(str(top)).make_private()
+    top.parent.chmod(0o700)
+    ExtractedBackup(str(top)).make_private()
 
 
 def test_copy_by_rsync_without_parents_is_refused_with_the_cause(saved):  # noqa: F811

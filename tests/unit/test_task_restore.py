@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from fake_pair import FakePair, interrupted, serving_pair
 from fake_pair.interruptions import abort, kill
-from fake_pair.restore import ASIDE, DATA
+from fake_pair.restore import ASIDE, CLOSED, DATA
 from test_task_setup import SETUP, two_machines
 
 from mailha.common import errors
@@ -79,6 +79,12 @@ def test_unfinished_restore_is_reported_and_excludes_another_one():
     assert served(pair) == "nothing"
 
 
+def test_restore_closes_the_backup_to_other_users():
+    pair = with_data()
+    assert pair.run("restore /backup --dry-run").code == 0 and not pair.alice.read(CLOSED)
+    assert pair.run(RESTORE).code == 0 and pair.alice.read(CLOSED) == "/backup"
+
+
 def test_data_are_not_exchanged_under_a_service_that_survives_the_ban(monkeypatch):
     pair = with_data()
     monkeypatch.setattr(pair.cluster, "place", lambda: None)
@@ -101,16 +107,6 @@ def test_purge_job_does_not_run_before_the_repair(monkeypatch):
     monkeypatch.setattr(on_pair, "repair", live_backup(note))
     assert pair.run(RESTORE).code == 0
     assert seen == [("restored", False)] and pair.cluster.places(jobs)
-
-
-def test_extracted_backup_is_closed_to_other_users_before_the_copy(monkeypatch):
-    def readable(**members):
-        members.update(is_readable_by_all=True, close_to_others=lambda: seen.append(served(pair)))
-        return SimpleNamespace(**members)
-
-    pair, seen = with_data(), []
-    monkeypatch.setattr("fake_pair.restore.SimpleNamespace", readable)
-    assert pair.run(RESTORE).code == 0 and seen == ["previous"]
 
 
 def test_failed_repair_does_not_undo_the_restore(monkeypatch):

@@ -8,7 +8,6 @@ from typing import Iterator
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node import paths
 from mailha.node.machine import Machine
 from mailha.products.kopano import files
 from mailha.products.kopano.configuration import ServiceConfiguration
@@ -115,18 +114,25 @@ class KopanoValidation(Validation):
                            f"'chmod 640 {shlex.quote(path)}'")
         return failures
 
+    def data(self) -> Iterator[errors.MailhaError]:
+        """Yield an error for data that are not mounted, or that a power cut would empty."""
+        yield from super().data()
+        if "server" not in self.names or "server" not in self.configurations:
+            return
+        try:
+            for path in self.configurations["server"].data_paths:
+                synchronous.require_possible(self._machine, path, disk_timeout(self._call))
+        except errors.MailhaError as error:
+            yield error
+
     def data_paths(self) -> Iterator[tuple[str, str]]:
         """Yield each directory that holds mail, with the configuration file that specifies it."""
         for name in self.names:
             configuration = self.configurations.get(name)
             if configuration is None:
                 continue
+            source = configuration.path
+            if configuration.value("attachment_storage", "") == "auto":
+                source += " (attachment_storage = auto)"
             for path in configuration.data_paths:
-                if configuration.value("attachment_storage", "") != "auto":
-                    yield path, configuration.path
-                elif paths.locate(self._machine, path,
-                                  disk_timeout(self._call)).mount.mount_point == "/":
-                    self._call.log.warning(
-                        f"{path} is on the node's root file system, and {configuration.path} has "
-                        "attachment_storage = auto: if the database selects file storage, "
-                        "attachments will be missing after a failover")
+                yield path, source

@@ -134,13 +134,18 @@ class ExtractedBackup:
         """True if all users can enter it. tar creates parents such as root/ with mode 0755."""
         return parents.is_reachable(f"{self.directory}/etc")
 
-    def close_to_others(self) -> str:
-        """Admit only the owner and the group. Return a warning if that fails."""
+    def make_private(self) -> None:
+        """Let only the owner enter the backup, if all users can."""
+        if not self.is_readable_by_all:
+            return
         try:
-            os.chmod(self.directory, stat.S_IMODE(os.stat(self.directory).st_mode) & ~stat.S_IRWXO)
-        except OSError as error:  # a read-only disk must not prevent the restore
-            return f"warning: cannot close {self.directory}: {error.strerror}; unmount it soon"
-        return ""
+            os.chmod(self.directory, 0o700)
+        except OSError as error:
+            raise errors.Failed(
+                f"all users can read the backup in {self.directory}, and its mode cannot be "
+                f"changed: {error.strerror}",
+                remedy="move or mount it below a directory that only root can enter",
+            ) from None
 
     def closed_parents(self) -> list[Any]:
         """Return Description.parents. For a backup of 1.2, only the extracted files can tell."""
@@ -149,6 +154,17 @@ class ExtractedBackup:
             return self.facts.parents
         paths = topmost({*self.facts.points, *self.facts.paths} - {layout.DIRECTORY})
         return skeleton.closed_parents(self.files, paths, shared=True)
+
+    def close_parents(self, machine: Machine) -> None:
+        """Give a machine the closed directories above the backup's paths."""
+        if failures := skeleton.create(machine, self.closed_parents()):
+            self.refuse(
+                "parents",
+                f"cannot close {errors.join_names(failures)}, so all users could read the "
+                "restored files there",
+                "make that path a directory, and run the command again",
+                "restore them anyway",
+            )
 
     def has(self, path: str) -> bool:
         """Return True if the backup has a directory, and no link leads to it."""
