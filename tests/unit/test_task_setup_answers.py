@@ -61,7 +61,7 @@ REFUSED = {
 }
 
 NO_SETTINGS = """bmc-confirm softdog erase unencrypted cluster load reset.NODE selinux containers
-snaps convert postfix host.NODE unknown-firewall""".split()
+snaps convert postfix host.NODE unknown-firewall sender-dns""".split()
 """These allow a step, or select a warning. The pair has no value that could differ."""
 
 

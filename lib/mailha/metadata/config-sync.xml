@@ -55,6 +55,10 @@ overwriting files when it comes back. The changes that it had not sent stay on t
 monitor reports them. If both nodes have changed a file, the active node wins, and a copy is kept.
 The generation is stored in a file on the shared disk (generation_dir) or in a cluster property.
 
+A node that may have missed changes defers the mail that its MTA would reject, until it is up to
+date. A mark in generation_dir tells a node that it has missed nothing. If the other node is lost
+for good, 'mailha sync push --force' ends the deferral.
+
 start succeeds without a peer, because the mail service must not wait. The sender compares the
 content of all files at startup and every 30 seconds, and monitor reports the result. Any problem
 with a peer (a file that differs, an unacknowledged change, a refused connection) is reported as

@@ -29,8 +29,8 @@ not restart anything.
 
 start starts all units of its part together, and waits up to one minute until each listens on a
 socket that it had on the single server. A service that does not come up causes only a warning.
-While the services part runs, the ports in /etc/mailha/closed-ports are closed at the floating
-addresses.
+The services part first closes the ports in /etc/mailha/closed-ports. They stay closed after a
+stop.
 
 monitor restarts only the dead services, and reports "degraded" (190) if one stays down. A service
 that the administrator has stopped is started again after a minute. While dpkg or rpm is running,

@@ -61,6 +61,8 @@ These answers are rarely needed:
                    the ports that the firewall closes today (yes)
   unknown-firewall  whether to continue although setup cannot tell which ports
                    the firewall closes (no)
+  sender-dns       whether to continue although outgoing mail may bounce,
+                   because its new address lacks a PTR or SPF record (no)
   cluster, load    whether to create the cluster, and to migrate the mail (yes)
   reset.NODE       whether to restart a machine to test its fencing (yes)
   machine          services, packages and paths that belong to the machine,
@@ -83,8 +85,7 @@ QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", HELP, re.MULTI
 YES_NO_QUESTIONS = ("cluster", "load", "reset.NODE", "selinux", "containers", "snaps",
                     running_pair.CONVERT,
                     running_pair.POSTFIX, watchdog_questions.SOFTDOG, "close-ports",
-                    "unknown-firewall",
-                    routed_questions.TEST)
+                    "unknown-firewall", "sender-dns", routed_questions.TEST)
 """The questions whose answer is yes or no."""
 
 

@@ -1,16 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of ``mailha setup`` about the firewall and the DNS."""
+"""The part of ``mailha setup`` about the firewall."""
 
 from __future__ import annotations
-
-import contextlib
 
 from mailha.check.ports import describe
 from mailha.console.questions import NO, FatalError, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
-from mailha.node.sockets import canonical
 from mailha.pair.node import CommandFailed
-from mailha.site import senders
 from mailha.site.model import Pair
 from mailha.steps import private_ports
 
@@ -45,17 +41,6 @@ def _accept_unknown(terminal: Terminal, questions: Questions, problem: str) -> N
         raise FatalError(f"{problem}; nothing was changed",
                          remedy="give both machines the same rules for the site's ports; then "
                          f"answer yes, or write '{UNKNOWN_FIREWALL}: yes' in the answers file")
-
-
-def warn_of_dns(terminal: Terminal, pair: Pair, ip6: str) -> None:
-    """Name the DNS records that outgoing mail will lack, while there is time to add them."""
-    floating = [pair.site.ip, canonical(ip6)] if ip6 else [pair.site.ip]
-    bound = floating if senders.is_bound_by_setup(pair.site.contents) else []
-    with contextlib.suppress(CommandFailed):
-        sources = senders.effective_sources(
-            bound, pair.standby.call(senders.own_sources, floating=floating))
-        for remark in pair.active.call(senders.remarks_before_binding, sources=sources):
-            terminal.say(remark)
 
 
 def is_declined(questions: Questions) -> bool:
