@@ -41,7 +41,7 @@ def wait_for_boot(machine: Machine, say: Reporter) -> None:
             return False
         node = local(machine)
         # Look for the job first. In the other order, a job that ends in between would be missed.
-        if "pacemaker" in node.attempt(["systemctl", "list-jobs"]).stdout:
+        if "pacemaker" in node.run(["systemctl", "list-jobs"]):
             return True
         return node.succeeds(["systemctl", "--quiet", "is-active", "pacemaker"])
 
