@@ -248,8 +248,9 @@ class CibBuilder:
             element = self._find(words[0])
             default = {"meta": "meta", "update": "", "utilization": "utilization"}[verb]
             sections = _split_sections([default, *words[1:]] if default else words[1:])
-            for unread in sections.keys() - {"", "meta", "op", "utilization"}:
-                raise _UnexpectedWord(unread)
+            unread = sections.keys() - {"", "meta", "op", "utilization"}
+            if unread:
+                raise _UnexpectedWord(min(unread))
             self._configure(element, sections, is_update=True)
         elif verb in ("disable", "enable"):
             for name in words:
@@ -283,8 +284,8 @@ class CibBuilder:
             self._set_attributes(primitive, "meta_attributes", f"{name}-meta_attributes",
                                  {"target-role": "Stopped"})
         for keyword in ("group", "bundle"):
-            for extra in sections.get(keyword, [])[1:]:
-                raise _UnexpectedWord(extra)
+            if len(sections.get(keyword, [])) > 1:
+                raise _UnexpectedWord(sections[keyword][1])
         group = options.get("--group") or next(iter(sections.get("group", [])), "")
         if group:
             self._group(group, [name], options)
@@ -437,8 +438,9 @@ class CibBuilder:
             condition = part.split()
             expression = {"id": self._unique_id(f"{rule.get('id')}-expr")}
             is_unary = condition[0] in ("defined", "not_defined")
-            for extra in condition[2 if is_unary else 4:]:
-                raise _UnexpectedWord(extra)
+            length = 2 if is_unary else 4
+            if len(condition) > length:
+                raise _UnexpectedWord(condition[length])
             if is_unary:
                 expression.update(operation=condition[0], attribute=condition[1])
             else:

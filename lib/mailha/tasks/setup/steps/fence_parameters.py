@@ -31,9 +31,11 @@ class _SetParameters(Step):
                 Cluster(self.node).resource(
                     device, "--set-parameter", name, "--parameter-value", value
                 )
-        for device, parameters in self._missing().items():
+        missing = self._missing()
+        if missing:
+            device = min(missing)
             raise errors.Failed(
-                f"{min(parameters)} of '{device}' depends on a rule, or is set twice",
+                f"{min(missing[device])} of '{device}' depends on a rule, or is set twice",
                 remedy="delete it with crm or pcs, and run 'mailha setup' again",
             )
         cluster.wait_for_devices(self.node)
