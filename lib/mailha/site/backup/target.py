@@ -194,8 +194,10 @@ def _close_exposed_archives(paths: Sequence[str]) -> None:
     for path in exposed:
         with contextlib.suppress(OSError):
             exposure.make_private(path)
-    for path in filter(exposure.is_exposed, exposed):
-        raise errors.Failed(f"all users can read the archive {path}, and mailha cannot change that",
+    still_exposed = [path for path in exposed if exposure.is_exposed(path)]
+    if still_exposed:
+        raise errors.Failed(f"all users can read the archive {still_exposed[0]}, and mailha "
+                            "cannot change that",
                             remedy="delete it, and mount its disk with modes that admit only root")
     if exposed:
         raise errors.Failed(
