@@ -146,7 +146,8 @@ def test_archive_on_stdout_gets_no_text_and_its_file_is_checked(back_up, monkeyp
 @pytest.mark.parametrize("outcome, command, words", [
     (2, "tar -cf /b", "tar exited with code 2"), (1, "sh -c 'false && tar'", "code 1"),
     (0, "no-such-program", "cannot find the program"),
-    (errors.Failed("no dump"), "tar", "no dump"), (KeyboardInterrupt(), "tar", "interrupted")])
+    (errors.Failed("no dump"), "tar -cf /b", "no dump"),
+    (KeyboardInterrupt(), "tar -cf /b", "interrupted")])
 def test_failed_backup_is_not_silent(pair, back_up, outcome, command, words):  # noqa: F811
     back_up(0)
     success = line(pair)["time"]

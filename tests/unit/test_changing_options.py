@@ -30,7 +30,7 @@ pytestmark = pytest.mark.all
 def test_backup_leaves_out_one_dump():
     site = Site()
     assert site.pair.run("backup --no-dump mariadb -- true").code == 0
-    assert site.saved == [(["cib.xml", "description.json", "redis.rdb"], True)]
+    assert site.saved == [(["cib.xml", "description.json", "redis.rdb", "sqlite.tar"], True)]
 
 
 @pytest.mark.parametrize("line", ["switchover", "maintenance on", "update"])

@@ -153,13 +153,17 @@ def with_spare():
 COPY, FREE = "2027-01-03-101500", "203.0.113.7"
 
 
-def as_spare():
+def as_spare(**record):
     pair, facts = two_machines(), {"format": 1, "node": "", "time": 1, "paths": [], "points": {}}
-    pair.alice.write(receiving.PAIR, json.dumps({"addresses": ["192.0.2.200"]}))
+    pair.alice.write(receiving.PAIR, json.dumps({"addresses": ["192.0.2.200"], **record}))
     pair.alice.write(f"{copies.DIRECTORY}/{COPY}{description.FILE}", json.dumps(facts))
     configuration = serving_pair().alice.execute("cibadmin", "--query").stdout
     pair.alice.write(f"{copies.DIRECTORY}/{COPY}{description.CIB}", configuration)
     return pair
+
+
+def as_released_spare():
+    return as_spare(is_released=True)
 
 
 # Dry runs and refusals
@@ -181,7 +185,7 @@ DRY_RUNS = [
     (with_spare, "spare --interval 30", ""),
     (with_spare, "spare --copy", ""),
     (with_spare, "spare --undo --yes", ""),
-    (as_spare, "spare --undo --yes", ""),
+    (as_released_spare, "spare --undo --yes", ""),
     (as_spare, "spare --prove", ""),
     (as_spare, f"spare --pair-is-gone --from {COPY} --address {FREE} --ignore pair-serves", ""),
     (serving_pair, JOIN, ""),
