@@ -110,7 +110,7 @@ def restore_mixed(machine, *commands):
 
 
 def repair(machine):
-    return machine.sh("exchange-data repair")
+    return machine.sh("exchange-data repair 2>&1 || echo 'the jobs wait'")
 
 
 def open_folders(machine):

@@ -18,7 +18,7 @@ from mailha.common import errors
 from mailha.flow.clients import SmtpRefused
 from mailha.node.commands import ChildResult, ChildTimedOut
 from mailha.products.mail_store import OpenedFolders
-from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE, Contents, SiteUnit
+from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE, UNREPAIRED, Contents, SiteUnit
 from mailha.site import units as site_units
 from mailha.site.packages import BASE, MACHINE, SITE, Package
 from mailha.site.units import InventoryUnit
@@ -29,6 +29,7 @@ from mailha.tasks.restore.record import RestoreRecord
 from mailha.tasks.spare import proof
 
 FILTER, IMAP, POSTFIX = "rspamd.service", "dovecot.service", "postfix.service"
+ADDED_FILTER = "opendkim.service"
 
 UP = {"ActiveState": "active", "ControlGroup": "/alive", "InvocationID": "1"}
 FAILED = {"ActiveState": "failed"}
@@ -119,9 +120,13 @@ def take_over(machine, monkeypatch):
     """Return a function that runs the last steps of --pair-is-gone. They note themselves."""
     note = machine.started.append
     machine.repair_warning = ""
+    machine.repair_error = None
+    machine.files.make_directory(on_machine.DIRECTORY)
 
     def repair(machine, saved):
         note("repair")
+        if machine.repair_error:
+            raise machine.repair_error
         return machine.repair_warning
 
     monkeypatch.setattr(on_machine.repair, "repair", repair)
@@ -136,7 +141,6 @@ def take_over(machine, monkeypatch):
     restore.node.exists, restore.node.remove = machine.files.exists, lambda *paths: None
     restore.save = lambda: None
     restore._copy_queues = lambda saved: note("queue")
-    restore._open = lambda: restore.node.write(RESTORED, "")
     done = ["accounts", "packages", "configuration", "copy", "units"]
     machine.record = restore.record = RestoreRecord("", "", [], "", done=done, is_opening=True)
     machine.children.answer(["sync"])
@@ -181,14 +185,35 @@ def test_repair_that_lacked_its_mail_server_is_repeated(machine, take_over):
         take_over()
     machine.states.clear()
     take_over()
-    assert machine.started[-1] == "repair"
+    assert machine.started[-2:] == ["repair", "cron.service"]
+
+
+@pytest.mark.parametrize("is_fixed", [True, False])
+def test_jobs_of_a_single_server_wait_after_a_failed_repair(machine, take_over, is_fixed):
+    new_units = [ADDED_FILTER, "purge.timer"]
+    jobs = ["cron.service", "purge.timer"]
+    machine.repair_error = repair.Incomplete("cannot repair the mailbox of anna")
+    with pytest.raises(errors.Failed, match="mailbox of anna.*--ignore repair"):
+        take_over(backup(new_units=new_units))
+    assert {POSTFIX, ADDED_FILTER} <= set(machine.started) and not set(jobs) & set(machine.started)
+    assert held_at_boot(machine) == jobs and machine.files.exists(UNREPAIRED)
+    if is_fixed:
+        machine.repair_error = None
+    take_over(backup([] if is_fixed else ["repair"], new_units=new_units))
+    assert machine.started[-3:] == ["repair", *jobs] and machine.files.exists(RESTORED_SITE)
+    assert not held_at_boot(machine) and not machine.files.exists(UNREPAIRED)
+
+
+def held_at_boot(machine):
+    paths = [path for path in machine.files.content if path.endswith(isolation.JOBS_DROP_IN)]
+    return sorted(path.split("/")[4].removesuffix(".d") for path in paths)
 
 
 def test_open_site_that_1_4_left_unfinished_is_repaired_without_a_stop(machine, take_over):
     machine.record.done += ["address", "queue", "open"]
     machine.files.content[RESTORED] = b""
     take_over()
-    assert "hold" not in machine.started and machine.started[-1] == "repair"
+    assert "hold" not in machine.started and "repair" in machine.started
 
 
 PACKAGES = {

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict
-from types import SimpleNamespace
 
 import pytest
 from fake_pair import FakePair, interrupted, serving_pair
@@ -17,7 +16,7 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.services.contents import ISOLATED, JOBS, SINGLE_FILE
 from mailha.steps import corosync
-from mailha.tasks.restore import on_machine, on_pair
+from mailha.tasks.restore import on_machine
 from mailha.tasks.restore.record import RestoreRecord
 
 RESTORE = "restore /backup --yes"
@@ -93,10 +92,6 @@ def test_data_are_not_exchanged_under_a_service_that_survives_the_ban(monkeypatc
     assert served(pair) == "previous" and not pair.alice.files.exists(ASIDE)
 
 
-def live_backup(repair):
-    return SimpleNamespace(TITLE="repair", is_needed=lambda machine, saved: True, repair=repair)
-
-
 def test_purge_job_does_not_run_before_the_repair(monkeypatch):
     def note(machine, saved):
         seen.append((served(pair), bool(pair.cluster.places(jobs))))
@@ -104,20 +99,46 @@ def test_purge_job_does_not_run_before_the_repair(monkeypatch):
 
     pair, seen = with_data(), []
     jobs = pair.site.contents.resource(JOBS)
-    monkeypatch.setattr(on_pair, "repair", live_backup(note))
+    monkeypatch.setattr("fake_pair.restore.run_repair", note)
     assert pair.run(RESTORE).code == 0
     assert seen == [("restored", False)] and pair.cluster.places(jobs)
 
 
-def test_failed_repair_does_not_undo_the_restore(monkeypatch):
-    def fail(machine, saved):
-        raise errors.Failed("Dovecot does not answer")
+def has_jobs(pair):
+    return bool(pair.cluster.places(pair.site.contents.resource(JOBS)))
+
+
+@pytest.mark.parametrize("error", [errors.Failed("Dovecot does not answer"), OSError(5, "I/O")])
+@pytest.mark.parametrize("is_fixed", [True, False])
+def test_jobs_wait_after_a_failed_repair_while_the_mail_runs(monkeypatch, error, is_fixed):
+    def run(machine, saved):
+        if faults:
+            raise faults[0]
+        return ""
+
+    pair, faults = with_data(), [error]
+    monkeypatch.setattr("fake_pair.restore.run_repair", run)
+    for command in (RESTORE, "restore --yes"):
+        result = pair.run(command)
+        assert result.code == 1 and "--ignore repair" in " ".join(result.err.split())
+        assert served(pair) == "restored" and not has_jobs(pair)
+    status = " ".join(pair.run("status").out.split())
+    assert "the jobs wait" in status and "mailha restore --ignore repair" in status
+    if is_fixed:
+        faults.clear()
+    result = pair.run("restore --yes" if is_fixed else "restore --ignore repair --yes")
+    assert result.code == 0 and ("not repaired" in result.out) != is_fixed
+    assert has_jobs(pair) and "the jobs wait" not in pair.run("status").out
+
+
+def test_abort_during_the_repair_does_not_start_the_jobs(monkeypatch):
+    def run(machine, saved):
+        raise KeyboardInterrupt
 
     pair = with_data()
-    monkeypatch.setattr(on_pair, "repair", live_backup(fail))
-    result = pair.run(RESTORE)
-    assert result.code == 0 and "warning: the folders are not repaired" in result.out
-    assert served(pair) == "restored" and pair.cluster.places(pair.site.contents.resource(JOBS))
+    monkeypatch.setattr("fake_pair.restore.run_repair", run)
+    assert "aborted" in pair.run(RESTORE).err
+    assert served(pair) == "restored" and not has_jobs(pair)
 
 
 def fail_over(pair):

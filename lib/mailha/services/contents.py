@@ -29,6 +29,9 @@ the site after `mailha setup --undo`.
 RESTORED, ISOLATED = "/var/lib/mailha/restore/opened", "/var/lib/mailha/restore/isolated"
 """One of these files exists on a single server that `mailha restore` has made."""
 
+UNREPAIRED = "/var/lib/mailha/restore/unrepaired"
+"""Exists on that server while its jobs wait for the repair of the folders."""
+
 RESTORED_SITE = "/var/lib/mailha/restore/site.json"
 """The site list of that server, with its new address. A restore writes it when the site serves."""
 

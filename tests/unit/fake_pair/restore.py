@@ -57,9 +57,17 @@ def backup(directory, ignored=()):
 @replaces(f"{RESTORE}.counters._database_counters")
 @replaces(f"{RESTORE}.counters._raise_copies")
 @replaces(f"{RESTORE}.counters._raise_folders")
-@replaces(f"{RESTORE}.repair.repair")
 def nothing(*arguments):
     return ""
+
+
+run_repair = nothing
+"""A test can replace this."""
+
+
+@replaces(f"{RESTORE}.repair.repair")
+def repair(machine, saved):
+    return run_repair(machine, saved)
 
 
 @replaces(f"{RESTORE}.repair.is_needed")

@@ -17,7 +17,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, local
 from mailha.services import guards
-from mailha.services.contents import ISOLATED, JOBS, RESTORED, Contents
+from mailha.services.contents import ISOLATED, JOBS, RESTORED, UNREPAIRED, Contents
 from mailha.site import lost_addresses
 from mailha.site import units as site_units
 from mailha.site.docker import engine
@@ -28,6 +28,9 @@ from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.unit import UNIT as TASK_UNIT
 
 DROP_IN = "zz-mailha-restore.conf"
+
+JOBS_DROP_IN = "zz-mailha-repair.conf"
+"""Keeps a job from starting after the isolation, until the folders are repaired."""
 
 _RC_LOCAL = "/etc/rc.local"
 
@@ -93,6 +96,27 @@ def end(machine: Machine) -> None:
         machine.files.remove(path)
     units.reload(local(machine))
     machine.files.remove(ISOLATED)
+
+
+def hold_jobs(machine: Machine, names: Collection[str]) -> None:
+    """Keep some units from starting until release_jobs(), also at a boot. end() must follow."""
+    text = f"# Made by 'mailha restore'.\n[Unit]\nConditionPathExists=!{UNREPAIRED}\n"
+    if names:
+        machine.files.write_atomic(UNREPAIRED, b"")
+    for name in names:
+        path = f"{guards.DIRECTORY}/{name}.d/{JOBS_DROP_IN}"
+        machine.files.make_directory(os.path.dirname(path))
+        machine.files.write_atomic(path, text.encode())
+
+
+def release_jobs(machine: Machine) -> None:
+    """Undo hold_jobs()."""
+    if machine.files.exists(UNREPAIRED):
+        for name in machine.files.names(guards.DIRECTORY):
+            if name.endswith(".d"):
+                machine.files.remove(f"{guards.DIRECTORY}/{name}/{JOBS_DROP_IN}")
+        units.reload(local(machine))
+        machine.files.remove(UNREPAIRED)
 
 
 def _packaged_units(machine: Machine, saved: ExtractedBackup) -> set[str]:

@@ -45,9 +45,6 @@ from mailha.tasks.restore.record import Restore, RestoreRecord
 
 DIRECTORY = os.path.dirname(RESTORED)
 
-REPAIR = "repair"
-"""The key of the step that repairs the folders."""
-
 REPAIR_PATIENCE = 45.0
 """Seconds for which the users of a takeover wait for a service that needs the network."""
 
@@ -172,18 +169,19 @@ class MachineRestore(Restore):
         if not self.record.is_opening:
             title = "start the services, without network and without jobs"
             steps.append(step("", title, lambda: self._start_isolated(saved)))
-            steps.append(step(REPAIR, repair.TITLE, lambda: repair.repair(machine, saved)))
+            if repair.NAME not in self.record.done:
+                steps.append(step("", repair.TITLE, lambda: self._repair_for_test(saved)))
             if self.record.earlier:
                 steps.append(step("", "test the restored site", lambda: trial.run(self, saved)))
             return steps
-        if not is_open and REPAIR not in self.record.done:
+        if not is_open and repair.NAME not in self.record.done:
             steps.append(step("", repair.TITLE, lambda: self._repair_in_isolation(saved)))
         new = self.record.address
         return [
             *steps,
             step("address", f"add {new or site.address}", lambda: address.add(machine, saved, new)),
             step("queue", "queue the backup's waiting mail", lambda: self._copy_queues(saved)),
-            step("open", "end the isolation", self._open),
+            step("open", "end the isolation", lambda: self._open(saved)),
             step("", "start the services and the jobs", lambda: self._serve(saved)),
         ]
 
@@ -193,7 +191,8 @@ class MachineRestore(Restore):
             present = isolation.described_units(self.machine, saved)
             earlier.retire_units(self, self.record.earlier, present)
 
-    def _open(self) -> None:
+    def _open(self, saved: ExtractedBackup) -> None:
+        isolation.hold_jobs(self.machine, self._waiting_jobs(saved))
         self.node.remove(accounts.FILE, accounts.BASE)
         isolation.end(self.machine)
 
@@ -275,6 +274,20 @@ class MachineRestore(Restore):
         services.require_ports(self.machine, saved, without=[JOBS])
         return "\n".join(f"warning: {name} did not start; see its journal" for name in failed)
 
+    def _repair_for_test(self, saved: ExtractedBackup) -> str | None:
+        """No job runs in the isolation, and --pair-is-gone repeats an incomplete repair."""
+        try:
+            return self.step(repair.NAME, "", lambda: repair.repair(self.machine, saved)).apply()
+        except repair.Incomplete as error:
+            return repair.warning(error)
+
+    def _waiting_jobs(self, saved: ExtractedBackup) -> list[str]:
+        """Return the units that must not start yet, because one of them may purge."""
+        if repair.NAME in self.record.done or not repair.is_needed(self.machine, saved):
+            return []
+        timers = [name for name in saved.facts.new_units if name.endswith(".timer")]
+        return [*(unit.name for unit in saved.site.of_part(JOBS)), *timers]
+
     def _repair_in_isolation(self, saved: ExtractedBackup) -> str:
         """Repair before a user, a queued message or a job can reach the mail."""
         if not repair.is_needed(self.machine, saved):
@@ -286,20 +299,24 @@ class MachineRestore(Restore):
         with contextlib.suppress(errors.Failed):  # _serve() tries again, and reports the error
             remark = repair.repair(self.machine, saved)
             if not (failed and remark):
-                self.record.done.append(REPAIR)  # the next step flushes the disks, and saves this
+                self.record.done.append(repair.NAME)  # the next step flushes the disks, and saves this
         isolation.hold(self.machine, saved)
-        return remark if REPAIR in self.record.done else ""
+        return remark if repair.NAME in self.record.done else ""
 
     def _serve(self, saved: ExtractedBackup) -> str:
         """Start all that can start. Only a site that serves in full needs no record."""
         machine, site = self.machine, saved.site
         address.keep_lost(machine, saved, self.record.address)
-        services.start(self.node, saved)
+        waiting = self._waiting_jobs(saved)
+        services.start(self.node, saved, without=waiting)
         remarks = []
         try:
-            services.require_ports(machine, saved)
-            if REPAIR not in self.record.done:
-                remarks.append(repair.repair(machine, saved))
+            services.require_ports(machine, saved, without=waiting)
+            if repair.NAME not in self.record.done:
+                remarks.append(repair.before_jobs(machine, saved))
+            isolation.release_jobs(machine)
+            if waiting:
+                units.start(self.node, waiting, units.STOP_TIMEOUT)
             remarks += services.require_running(machine, saved)
         except errors.Failed as error:
             raise errors.Failed(

@@ -35,11 +35,12 @@ _BANNED = "banned"
 _COMPLETE = "complete"
 """In the record: the data are whole, and the services may have started on them."""
 
-_REPAIR = "repair"
-
 
 class PairRestore(Restore):
     """A restore on the node that has the mail disks. server: the value of --server."""
+
+    _is_repair_needed = True
+    _repair_error: errors.Failed | None = None
 
     def __init__(self, machine: Machine, server: str = "") -> None:
         super().__init__(machine)
@@ -168,25 +169,37 @@ class PairRestore(Restore):
             steps += [self._stop_step(), *places.exchange_steps(self, saved)]
         title = "hold the queued mail, because the backup may lack its recipients"
         steps.append(self.step(_COMPLETE, title, complete))
-        if _REPAIR in self.record.done or not repair.is_needed(self.machine, saved):
+        self._is_repair_needed = repair.is_needed(self.machine, saved)
+        if not self._is_repair_due():
             return [*steps, *self._last_steps()]
         # Dovecot's repair needs the running server. A job such as a purge must not precede it.
         jobs = self._resources.jobs
+        _, release_mail, clean_up = self._last_steps()
         return [
             *steps,
             self.step("", "start the services, without the jobs", lambda: self._start(jobs)),
-            self.step(_REPAIR, repair.TITLE, lambda: self._repair(saved)),
-            *self._last_steps("start the jobs"),
+            self.step("", repair.TITLE, lambda: self._repair(saved)),
+            release_mail,
+            self.step("", "start the jobs", self._start_jobs),
+            clean_up,
         ]
 
-    def _repair(self, saved: ExtractedBackup) -> str:
+    def _is_repair_due(self) -> bool:
+        return self._is_repair_needed and repair.NAME not in self.record.done
+
+    def _repair(self, saved: ExtractedBackup) -> str | None:
+        """Keep a failure for _start_jobs(), so that the queued mail does not wait too."""
+        step = self.step(repair.NAME, "", lambda: repair.before_jobs(self.machine, saved))
         try:
-            return repair.repair(self.machine, saved)
-        except (errors.MailhaError, OSError) as error:
-            return (
-                f"warning: the folders are not repaired: {error}. Before the next purge, run "
-                "\"doveadm force-resync -A '*'\", or Cyrus's reconstruct"
-            )
+            return step.apply()
+        except errors.Failed as error:
+            self._repair_error = error
+        return None
+
+    def _start_jobs(self) -> None:
+        if self._repair_error:
+            raise self._repair_error
+        self._start()
 
     def may_have_served(self) -> bool:
         """Return True if the services may have started on the restored data."""
@@ -211,7 +224,7 @@ class PairRestore(Restore):
             return str(error)
         try:
             if self.may_have_served():
-                self._cluster.delete("rsc_location", self._ban)
+                self._ban_only(self._resources.jobs if self._is_repair_due() else ())
                 return f"{error}. The pair has the restored data; 'mailha restore' finishes"
             self._require_disks()
             self.record.is_undoing = True
@@ -245,11 +258,11 @@ class PairRestore(Restore):
         self.save()
         queues.hold(on_disk)
 
-    def _last_steps(self, start: str = "start the services") -> list[Step]:
+    def _last_steps(self) -> list[Step]:
         floating = addresses.of_site(list(all_resources(self._cib)))
         address = addresses.ip_of(floating[0]) if floating else "127.0.0.1"
         return [
-            self.step("", start, self._start),
+            self.step("", "start the services", self._start),
             self.step(
                 "release",
                 "release the mail for the users whom the site has",
@@ -258,15 +271,18 @@ class PairRestore(Restore):
             self.step("", "clean up", lambda: places.remove_work(self.node, self._disks[::-1])),
         ]
 
+    def _ban_only(self, banned: Collection[str]) -> None:
+        if banned:
+            self._cluster.replace_constraint(layout.restore_ban(banned, self._ban))
+        else:
+            self._cluster.delete("rsc_location", self._ban)
+
     def _start(self, banned: Collection[str] = ()) -> None:
         server = self._view.service.server
         for name in {failure.resource for failure in self._cluster.status().failures}:
             if name in self._stopped:  # the previous data may have caused the failure
                 self._cluster.resource(name, "--cleanup")
-        if banned:
-            self._cluster.replace_constraint(layout.restore_ban(banned, self._ban))
-        else:
-            self._cluster.delete("rsc_location", self._ban)
+        self._ban_only(banned)
         members = self._resources.members
         transitions.wait_for(self.node, self._stopped, [member.identifier for member in members])
         is_disabled = any(member.is_stopped for member in members if member.identifier == server)

@@ -21,8 +21,15 @@ from mailha.tasks.restore.extracted import ExtractedBackup
 
 TITLE = "repair the folders that changed during the backup"
 
+NAME = "repair"
+"""The key of the step in the record, and the value of --ignore that starts the jobs without it."""
+
 SAMPLE_SIZE = 100
 """The number of unchanged folders that open_folders() chooses at random."""
+
+
+class Incomplete(errors.Failed):
+    """The repair has run, but has left some folders as they were."""
 
 
 def is_needed(machine: Machine, saved: ExtractedBackup) -> bool:
@@ -36,14 +43,16 @@ def is_needed(machine: Machine, saved: ExtractedBackup) -> bool:
 def repair(machine: Machine, saved: ExtractedBackup) -> str:
     """Run the server's own repair on what has changed. Return the warnings.
 
-    Raises errors.Failed if the repair cannot run at all.
+    Raises Incomplete, or errors.Failed if the repair cannot run at all.
     """
     if not is_needed(machine, saved):
         return ""
-    stores, problems = _stores(machine, saved), []
+    stores = _stores(machine, saved)
+    failures: list[str] = []
+    problems = []
     changed = _changed(saved)
     for store in stores:
-        problems += store.repair(changed)
+        failures += store.repair(changed)
     if _has_unknown_server(saved):
         problems.append(
             "mailha cannot repair the folders of this mail server, whose files were in use during "
@@ -56,7 +65,28 @@ def repair(machine: Machine, saved: ExtractedBackup) -> str:
         unsettled.add(next(filter(None, names), directory))
     for name in sorted(unsettled):
         problems.append(f"{name} kept changing during the copy, and may be incomplete")
+    if failures:
+        raise Incomplete(". ".join(map(errors.printable, [*failures, *problems])))
     return "\n".join(f"warning: {errors.printable(problem)}" for problem in problems)
+
+
+def before_jobs(machine: Machine, saved: ExtractedBackup) -> str:
+    """Repair, and return the warnings. Raises errors.Failed if the jobs must wait."""
+    try:
+        return repair(machine, saved)
+    except (errors.Failed, OSError) as error:
+        if NAME in saved.ignored:
+            return warning(error)
+        raise errors.Failed(
+            f"the folders are not repaired: {error}. The mail runs, but the jobs wait, because a "
+            "purge could delete mail",
+            remedy=f"fix that, or start the jobs anyway with --ignore {NAME}",
+        ) from None
+
+
+def warning(error: Exception) -> str:
+    """Return the warning for a repair that has failed."""
+    return f"warning: the folders are not repaired: {error}"
 
 
 def open_folders(machine: Machine, saved: ExtractedBackup) -> int | None:

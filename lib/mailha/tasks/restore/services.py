@@ -46,13 +46,18 @@ def _start_order(site: Contents) -> dict[str, list[str]]:
 def _stages(saved: ExtractedBackup, without: Collection[str]) -> list[list[str]]:
     stages = _start_order(saved.site)
     stages[JOBS] += saved.facts.new_units
-    return [stage for part, stage in stages.items() if stage and part not in without]
+    wanted = []
+    for part, stage in stages.items():
+        remaining = [name for name in stage if name not in without]
+        if remaining and part not in without:
+            wanted.append(remaining)
+    return wanted
 
 
 def names(saved: ExtractedBackup, without: Collection[str] = ()) -> list[str]:
     """Return the units that the site starts.
 
-    without: MTA or JOBS, to leave that part out. The units that setup has not seen count as jobs.
+    without: MTA, JOBS or units, to leave them out. The units that setup has not seen count as jobs.
     """
     return list(itertools.chain(*_stages(saved, without)))
 
