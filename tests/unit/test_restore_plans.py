@@ -16,7 +16,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, ProgramResult
-from mailha.products.postfix.instances import PostfixInstance
+from mailha.products.postfix.instances import PostfixContainer, PostfixInstance
 from mailha.products.postfix.postqueue import QueuedMail
 from mailha.services.contents import Contents
 from mailha.steps import configuration, runner
@@ -337,6 +337,13 @@ def test_queued_message_is_held_because_it_could_bounce(site, part):
     assert restore.record.held == ["A1"]
 
 
+def test_queued_mail_that_cannot_be_held_is_refused(site, databases):
+    fill(Path(site.machine.root), {"var/lib/courier/msgs/1/D1": "for a newer user"})
+    with pytest.raises(errors.Failed, match="which bounce.*--ignore queue"):
+        restore_on_pair(site)
+    restore_on_pair(site, site.saved("queue"))
+
+
 @pytest.mark.parametrize(
     "reply, is_released",
     [
@@ -372,3 +379,19 @@ def test_held_message_is_released_only_if_the_site_has_all_its_recipients(
     warning = queues.release(site.machine, ["A", "B"], "192.0.2.200")
     assert sorted(released) == (["A", "B"] if is_released else ["A"])
     assert warning == "" if is_released else warning.endswith("for B")
+
+
+@pytest.mark.parametrize("ip, asked", [("172.18.0.3", ["[172.18.0.3]:24"]), ("127.0.0.1", [])])
+def test_lmtp_server_of_a_container_is_asked_only_at_its_own_address(site, monkeypatch, ip, asked):
+    def connect(instance, address):
+        addresses.append(address)
+        raise ConnectionRefusedError
+
+    addresses, container = [], PostfixContainer(("docker",), "postfix", 1)
+    postfix = PostfixInstance("/etc/postfix", {}, frozenset(), {}, {}, container)
+    server = queues.dependencies.Dependency(queues.dependencies.DELIVERY, "[dovecot]:24")
+    found = ProgramResult(0, f"{ip}      STREAM dovecot\n", "")
+    monkeypatch.setattr(queues.dependencies, "services", lambda instance: [server])
+    monkeypatch.setattr(queues.dependencies, "connect", connect)
+    monkeypatch.setattr(Node, "attempt", lambda node, argv: found)
+    assert not queues._is_accepted_by_lmtp(site.machine, postfix, "anna") and addresses == asked

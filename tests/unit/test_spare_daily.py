@@ -18,7 +18,15 @@ from mailha.common import errors
 from mailha.flow.clients import SmtpRefused
 from mailha.node.commands import ChildResult, ChildTimedOut
 from mailha.products.mail_store import OpenedFolders
-from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE, UNREPAIRED, Contents, SiteUnit
+from mailha.services.contents import (
+    JOBS,
+    MTA,
+    RESTORED,
+    RESTORED_SITE,
+    UNREPAIRED,
+    Contents,
+    SiteUnit,
+)
 from mailha.site import units as site_units
 from mailha.site.packages import BASE, MACHINE, SITE, Package
 from mailha.site.units import InventoryUnit

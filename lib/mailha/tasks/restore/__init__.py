@@ -9,6 +9,7 @@ databases       load the dumps
 counters        raise the UIDs and file numbers of the restored mail
 repair          repair and test the folders whose files were in use
 queues          hold, copy and release queued messages
+exim_queue      the same for Exim
 on_pair         the checks and steps for a running pair
 on_machine      the same for a fresh machine, with software, isolation and address
 services        start the site of a fresh machine, and find its dead services

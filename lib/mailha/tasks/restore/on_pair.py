@@ -143,6 +143,7 @@ class PairRestore(Restore):
                     )
 
     def _present_queues(self, saved: ExtractedBackup) -> list[str]:
+        queues.require_holdable(self.machine, saved)
         known, running = queues.in_backup(saved), []
         if engine.is_mail_server(self._site) and engine.is_running(self.machine):
             running = [queue for _, queue in storage.queues(self.machine) if queue]
@@ -253,10 +254,12 @@ class PairRestore(Restore):
         return self.step("", "stop the services, the MTA and the jobs", stop)
 
     def _hold_queue(self) -> None:
+        def note(identifiers: list[str]) -> None:
+            self.record.held += identifiers
+            self.save()
+
         on_disk = [queue for queue in self.record.queues if is_within(queue, self._points)]
-        self.record.held += [name for _, _, name in queues.scheduled(on_disk)]
-        self.save()
-        queues.hold(on_disk)
+        queues.hold(self.machine, on_disk, note)
 
     def _last_steps(self) -> list[Step]:
         floating = addresses.of_site(list(all_resources(self._cib)))

@@ -10,24 +10,29 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import ipaddress
 import os
 import stat
-from typing import Collection, Iterator, Sequence
+from typing import Callable, Collection, Iterator, Sequence
 
 from mailha.cluster.cib import Cib, all_resources
 from mailha.flow import delivery
+from mailha.flow.clients import SmtpClient
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import NO_SUCH_PROGRAM, local
 from mailha.products import programs
-from mailha.products.postfix import instances, postqueue
+from mailha.products.postfix import dependencies, instances, postqueue
+from mailha.products.postfix.instances import PostfixInstance
 from mailha.products.postfix.ownership import MAILDROP
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.postfix.queue import HELD
 from mailha.products.postfix.settings import MAIN_CF
+from mailha.products.programs.others import OTHER_MTAS
 from mailha.site.docker import engine, postfix
 from mailha.site.places import matches
 from mailha.sync import safe_paths
+from mailha.tasks.restore import exim_queue
 from mailha.tasks.restore.extracted import ExtractedBackup
 
 _SCHEDULED = ("incoming", "active", "deferred")
@@ -86,21 +91,77 @@ def scheduled(queues: Sequence[str]) -> Iterator[tuple[str, int, str]]:
                     yield queue, directory, name
 
 
-def hold(queues: Sequence[str]) -> None:
-    """Do what `postsuper -h ALL` does. That cannot run in a stopped container."""
+def require_holdable(machine: Machine, saved: ExtractedBackup) -> None:
+    """Refuse the queued mail of an MTA that hold() does not know."""
+    for queue in matches(machine, *OTHER_MTAS.queues):
+        if any(files(machine.root + queue)):
+            problem = f"{queue} has messages, which bounce if the backup lacks their recipients"
+            saved.refuse("queue", problem, "wait until they have left", "accept that")
+
+
+def hold(machine: Machine, queues: Sequence[str], note: Callable[[list[str]], None]) -> None:
+    """Keep a stopped MTA from delivering. note: gets the ids of the messages before that."""
+    node = local(machine)
+    of_exim = list(exim_queue.messages(node, frozen=False)) if exim_queue.is_among(queues) else []
+    note([*(name for _, _, name in scheduled(queues)), *of_exim])
+    exim_queue.freeze(node, of_exim)
+    # This is what `postsuper -h ALL` does. That cannot run in a stopped container.
     for queue, directory, name in scheduled(queues):
         with safe_paths.parent("", f"{os.path.dirname(queue)}/{HELD}/{name}") as (held, _):
             os.rename(name, name, src_dir_fd=directory, dst_dir_fd=held)
 
 
 def release(machine: Machine, identifiers: Collection[str], address: str) -> str:
-    """Release the held messages whose recipients the site still has. Return a warning."""
+    """Release the held messages whose recipients the site still has. Return the warnings."""
+    of_exim = {name for name in identifiers if "-" in name}  # Postfix's ids have no hyphen
+    warnings = [_release_postfix(machine, set(identifiers) - of_exim, address)]
+    if of_exim:
+        warnings.append(exim_queue.release(machine, of_exim))
+    return "\n".join(filter(None, warnings))
 
+
+def _seen_from_host(machine: Machine, instance: PostfixInstance, address: str) -> str:
+    """Return the address of a server that Postfix uses. Raises ValueError if there is none."""
+    if not instance.container:
+        return address
+    host, _, port = address.rpartition(":")
+    found = local(machine).attempt([*instance.prefix, "getent", "ahosts", host.strip("[]")])
+    ip = ipaddress.ip_address("".join(found.stdout.split()[:1]))
+    if found.code or ip.is_loopback:
+        raise ValueError("only the container reaches that server")
+    return f"[{ip}]:{port}"
+
+
+def _is_accepted_by_lmtp(machine: Machine, instance: PostfixInstance, recipient: str) -> bool:
+    """Return True if Postfix delivers to LMTP servers, and each of them has the user."""
+    servers = dependencies.services(instance)
+    addresses = [server.address for server in servers if server.kind == dependencies.DELIVERY]
+    for address in addresses:
+        client = SmtpClient("localhost", delivery.SMTP_TIMEOUT)
+        with contextlib.suppress(OSError, ValueError), contextlib.closing(client):
+            reachable = _seen_from_host(machine, instance, address)
+            client.attach(dependencies.connect(instance, reachable))
+            client.command("LHLO localhost")
+            if client.send_envelope("", recipient).startswith("2"):
+                continue
+        return False
+    return bool(addresses)
+
+
+def _release_postfix(machine: Machine, identifiers: Collection[str], address: str) -> str:
     @functools.cache
-    def is_known(recipient: str) -> bool:
+    def is_accepted(recipient: str) -> bool:
         with contextlib.suppress(OSError, ValueError), delivery.connect(address) as client:
             return client.send_envelope("", recipient)[3:10] not in (" 5.1.1 ", " 4.1.1 ")
         return False
+
+    def is_known(instance: PostfixInstance, mail: postqueue.QueuedMail) -> bool:
+        if not is_accepted(mail.recipient):
+            return False
+        has_list = not is_accepted(f"{exim_queue.NO_SUCH_USER}@{mail.domain}")
+        if has_list or not postqueue.local(machine, instance, [mail]):
+            return True
+        return _is_accepted_by_lmtp(machine, instance, mail.recipient)
 
     if not identifiers:
         return ""
@@ -112,7 +173,7 @@ def release(machine: Machine, identifiers: Collection[str], address: str) -> str
         held = [mail for mail in postqueue.read(machine, instance) if mail.identifier in left]
         released = {mail.identifier for mail in held}
         for mail in held:
-            if not is_known(mail.recipient):
+            if not is_known(instance, mail):
                 released.discard(mail.identifier)
                 unknown.add(mail.recipient)
                 advice = instance.advice("postsuper", "-H ID")
