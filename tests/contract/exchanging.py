@@ -61,9 +61,9 @@ class Server:
         facts["time"] -= days * 86400
         self.write(f"/backup{description.FILE}", json.dumps(facts))
 
-    def restore(self, where):
+    def restore(self, where, ignored=""):
         """Restore, with the functions `stop` and `start`. Return the notes and warnings."""
-        return self.sh(f"exchange-data {where} '. /root/functions; stop'; start")
+        return self.sh(f"IGNORED={ignored} exchange-data {where} '. /root/functions; stop'; start")
 
 
 @contextlib.contextmanager

@@ -273,13 +273,28 @@ def test_busy_folder_with_a_rotated_log_continues(dovecot):
     assert dovecot.sh("complaints; save") == ""
 
 
+def test_damaged_index_is_named_and_the_manual_gives_a_new_uidvalidity(dovecot):
+    """Dovecot itself keeps the UIDVALIDITY of an mbox whose index it rebuilds."""
+    start_dovecot(dovecot, "mbox")
+    add(dovecot, "saved")
+    add(dovecot, "saved", folder="Other")
+    dovecot.sh("save; seq 999 >/backup/mail/anna/mail/.imap/Other/dovecot.index.log")
+    known = add(dovecot, "lost", folder="Other")
+    assert "/Other is damaged" in dovecot.restore("pair")
+    assert add(dovecot, folder="Other")["UIDVALIDITY"] == known["UIDVALIDITY"]
+    wait_for_later_uidvalidity(dovecot, known)
+    dovecot.sh(documented("uid-validity").replace("anna@example.org", "anna"))
+    assert add(dovecot, "new", folder="Other")["UIDVALIDITY"] > known["UIDVALIDITY"]
+
+
 def test_manual_renumbers_the_folders_that_the_plan_warns_of(dovecot):
     start_dovecot(dovecot, "mbox", "MEMORY")
     add(dovecot, "saved")
     add(dovecot, "saved", folder="Other")
     dovecot.sh("save")
     known = [add(dovecot, "lost", folder=folder) for folder in ("INBOX", "Other")]
-    assert "finds no folder of Dovecot or Cyrus" in dovecot.restore("pair")
+    assert "--ignore counters" in dovecot.sh("! exchange-data pair false 2>&1")
+    assert "finds no folder of Dovecot or Cyrus" in dovecot.restore("pair", ignored="counters")
     wait_for_later_uidvalidity(dovecot, *known)
     dovecot.sh(documented("uid-validity").replace("anna@example.org", "anna"))
     now = [add(dovecot, "new", folder=folder) for folder in ("INBOX", "Other")]

@@ -126,7 +126,8 @@ def test_one_command_restores_the_site_after_both_machines_and_the_disk_are_lost
     archive = save(lab, "alice", "--stop")
     lose_everything(lab)
     extract(lab, "alice", archive)
-    succeed(lab, "alice", "restore", DIRECTORY, "--pair-is-gone", "--yes")
+    options = ("--pair-is-gone", "--ignore", "counters", "--yes")  # mailha cannot raise Courier's
+    succeed(lab, "alice", "restore", DIRECTORY, *options)
     traffic.require_all()
     log_in(lab, "bert", "changed")
     message_arrives(lab, "restored", "carl@town.example", "carl", PASSWORD)

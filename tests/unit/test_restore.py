@@ -26,7 +26,7 @@ from mailha.steps import sudo_rules
 from mailha.tasks import description
 from mailha.tasks.restore import counters, extracted, places, queues
 from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
-from mailha.tasks.restore.record import DataPlace, Restore, RestoreRecord
+from mailha.tasks.restore.record import DataPlace, EarlierSite, Restore, RestoreRecord
 
 CIB = """<cib><configuration><crm_config/><nodes><node id="1" uname="alice"/></nodes>
 <resources><group id="mail">
@@ -398,6 +398,7 @@ def log_with(kind, size, count):
 @pytest.mark.all
 def test_log_of_a_user_does_not_stall_the_restore(saved, tmp_path, kind, size, count):
     (saved / "mail/anna/dovecot.index.log").write_bytes(log_with(kind, size, count))
+    fill(saved / "mail", {"bert/dovecot-uidlist": UIDLIST})
     exchange, start = Exchange(saved, tmp_path / "disk"), time.process_time()
     planned = "".join(counters.plan(exchange, exchange.saved))
     assert time.process_time() - start < 5 and ("/mail/anna is damaged" in planned) == (count > 1)
@@ -421,6 +422,7 @@ def test_odd_file_of_a_user_is_named_and_does_not_stop_the_restore(saved, tmp_pa
     foreign = tmp_path / "foreign"
     foreign.write_text(UIDLIST)
     fill(saved / "mail", {f"\x1b/{name}": "3 V1 N99999999999\n" * 20, f"empty/{name}": ""})
+    fill(saved / "mail", {"healthy/dovecot-uidlist": UIDLIST})
     (saved / "mail/anna" / name).symlink_to(foreign)
     os.mkfifo(saved / "mail/bert" / name)
     exchange = Exchange(saved, tmp_path / "disk")
@@ -430,19 +432,33 @@ def test_odd_file_of_a_user_is_named_and_does_not_stop_the_restore(saved, tmp_pa
 
 
 @pytest.mark.parametrize(
-    "agent, problem",
+    "agent, files, problem",
     [
-        ("dovecot", "finds no folder of Dovecot or Cyrus"),
-        ("bluemind", "BlueMind's database is not in the backup"),
-        ("kopano", "Kopano's database is not in the backup"),
+        ("dovecot", {"anna/courierimapuiddb": "1 7 2\n"}, "finds no folder of Dovecot or Cyrus"),
+        ("dovecot", {"anna/inbox": "From a\nX-IMAPbase: 7 1\n\n"}, "finds no folder of Dovecot"),
+        ("dovecot", {"anna/dovecot.index.log": "a later format"}, "finds no folder of Dovecot"),
+        ("bluemind", {}, "BlueMind's database is not in the backup"),
+        ("kopano", {}, "Kopano's database is not in the backup"),
     ],
 )
-def test_plan_warns_of_counters_that_stay_behind(saved, tmp_path, agent, problem):
+def test_store_whose_counters_stay_behind_is_refused(saved, tmp_path, agent, files, problem):
     fill(saved, {description.CIB[1:]: CIB.replace("dovecot", agent)})
+    fill(saved / "mail", files)
     describe(saved, dumps={})
     exchange = Exchange(saved, tmp_path / "disk")
-    _, warning = counters.plan(exchange, exchange.saved)
-    assert problem in warning and "'Message numbers' in" in warning
+    with pytest.raises(errors.Failed, match=f"{problem}.*--ignore counters"):
+        list(counters.plan(exchange, exchange.saved))
+    accepted = ExtractedBackup(str(saved), ["counters"])
+    assert problem in "".join(counters.plan(exchange, accepted))
+    exchange.record.earlier = EarlierSite()  # a spare must be able to take over
+    assert problem in "".join(counters.plan(exchange, exchange.saved))
+
+
+def test_site_whose_mail_has_no_numbers_yet_is_not_refused(saved, tmp_path):
+    fill(saved / "mail", {"anna/new/1": "From a\nX-IMAP: 7\n", "root": "From a\n\nX-IMAP: 7\n"})
+    os.mkfifo(saved / "mail/pipe")
+    exchange = Exchange(saved, tmp_path / "disk")
+    assert "warning" not in "".join(counters.plan(exchange, exchange.saved))
 
 
 @pytest.mark.parametrize("number, warns", [(errno.EIO, True), (errno.ENAMETOOLONG, False)])

@@ -59,7 +59,12 @@ def test_killed_restore_is_continued():
 
 @pytest.mark.all
 def test_aborted_restore_ends_with_mail_running():
-    for pair in interrupted(with_data, RESTORE, by=abort, again="status --probe"):
+    def again(pair):
+        assert served(pair) in ("previous", "restored")
+        if "the jobs wait" in pair.run("status --probe").out:
+            pair.run("restore --yes")
+
+    for pair in interrupted(with_data, RESTORE, by=abort, again=again):
         assert served(pair) in ("previous", "restored")
 
 
@@ -139,6 +144,20 @@ def test_abort_during_the_repair_does_not_start_the_jobs(monkeypatch):
     monkeypatch.setattr("fake_pair.restore.run_repair", run)
     assert "aborted" in pair.run(RESTORE).err
     assert served(pair) == "restored" and not has_jobs(pair)
+
+
+def test_undo_after_the_mail_has_run_needs_consent_to_used_uids(monkeypatch):
+    def run(machine, saved):
+        raise errors.Failed("Dovecot does not answer")
+
+    pair = with_data()
+    monkeypatch.setattr("fake_pair.restore.run_repair", run)
+    assert pair.run(RESTORE).code == 1
+    result = pair.run("restore --undo --yes")
+    assert result.code == 1 and "--ignore counters" in " ".join(result.err.split())
+    assert served(pair) == "restored"
+    assert pair.run("restore --undo --ignore counters --yes").code == 0
+    assert served(pair) == "previous" and has_jobs(pair)
 
 
 def fail_over(pair):

@@ -12,7 +12,7 @@ import errno
 import functools
 import math
 import os
-from typing import Iterator, Sequence
+from typing import Collection, Iterator, Sequence
 
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
@@ -22,6 +22,7 @@ from mailha.site.places import is_within
 from mailha.steps.counters import (
     counters_in_database,
     FILES,
+    MAX_DEPTH,
     NO_FOLDERS,
     FolderTree,
     FoundFile,
@@ -37,6 +38,15 @@ from mailha.tasks.restore import databases, directories
 from mailha.tasks.restore.extracted import OF_DISK, WORK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore
 
+NAME = "counters"
+"""The value of --ignore that accepts a whole store whose counters are not raised."""
+
+AFTER_UNDO = "the services may have run on the restored data, and --undo raises no counter"
+
+_OF_COURIER = ("courierimapuiddb", "courierpop3dsizelist")
+
+_OF_MAILDIR = {"cur", "new", "tmp"}
+
 REREAD_TIMEOUT = 60.0
 """After so many seconds of the stop, a folder that has changed gets a gap, and is not read."""
 
@@ -45,26 +55,58 @@ _TIMESTAMP_STEP = 1.0
 
 
 def plan(restore: Restore, saved: ExtractedBackup) -> Iterator[str]:
-    """Yield what the users must do, and a warning for the counters that cannot be raised."""
+    """Yield what the users must do, and the warnings. Refuse a store that cannot be raised."""
     yield counters.CLIENTS_NOTE
-    if in_database := _database_counters(saved):
-        if not _servers(saved, in_database):
-            problem = f"{in_database.product}'s database is not in the backup"
-            yield warning(f"{problem}, so its counters are not raised")
-    else:
-        names: set[str] = set()
-        warnings: list[str] = []
-        for place in restore.record.places:
-            files = _tree(place, saved.directory + place.saved).read_all(warnings)
-            names.update(file.name for file in files)
-        if not warnings and not any(FILES[name].is_of_folder for name in names):
-            yield warning(NO_FOLDERS)
-        yield from warnings
+    in_database = _database_counters(saved)
+    if in_database and _servers(saved, in_database):
+        return
+    has_folders = False
+    warnings: list[str] = []
+    trees = [_tree(place, saved.directory + place.saved) for place in restore.record.places]
+    for tree in trees:
+        names = {file.name for file in tree.read_all(warnings)}
+        has_folders = has_folders or any(FILES[name].is_of_folder for name in names)
+    problem = ""
+    if in_database:
+        problem = f"{in_database.product}'s database is not in the backup"
+        problem += ", so its counters are not raised"
+        has_folders = has_folders and in_database.has_folder_files
+    elif not has_folders and (warnings or any(map(_has_other_uids, trees))):
+        problem = NO_FOLDERS
+    if problem:
+        is_spare = restore.record.earlier is not None  # its takeover must not wait for an option
+        if not has_folders and not is_spare:
+            require_consent(problem, saved.ignored)
+        yield warning(problem)
+    yield from warnings
 
 
-def undo_warning() -> str:
-    """Return the warning for an --undo after the services have run on the restored data."""
-    return warning("the services may have run on the restored data, and --undo raises no counter")
+def require_consent(problem: str, ignored: Collection[str]) -> None:
+    """Raise errors.Failed unless the administrator accepts that UIDs may be used twice."""
+    if NAME not in ignored:
+        raise errors.Failed(
+            f"{problem}. Mail programs could miss new messages, or show other ones",
+            remedy=f"continue with --ignore {NAME}, and then follow {MANUAL}",
+        )
+
+
+def _has_other_uids(tree: FolderTree) -> bool:
+    """Return True if there is a folder of Courier, or an mbox that an IMAP server has numbered."""
+    for directory, subdirectories, names in os.walk(tree.top):
+        folder = directory.removeprefix(tree.top)
+        searched = [name for name in subdirectories if not tree.is_spared(f"{folder}/{name}")]
+        subdirectories[:] = set(searched) - _OF_MAILDIR if folder.count("/") < MAX_DEPTH else []
+        for name in names:
+            if name in _OF_COURIER or _is_numbered_mbox(f"{directory}/{name}"):
+                return True
+    return False
+
+
+def _is_numbered_mbox(path: str) -> bool:
+    with contextlib.suppress(OSError, ValueError), counters.opened(path) as file:
+        if file.read(5) == b"From ":
+            return b"\nX-IMAP" in file.read(1 << 16).partition(b"\n\n")[0]
+    return False
 
 
 def steps_before_stop(restore: Restore, saved: ExtractedBackup) -> list[Step]:

@@ -293,6 +293,6 @@ class PairRestore(Restore):
             raise errors.Failed(
                 f"'{server}' does not start with the restored data",
                 remedy="fix the cause that 'mailha status' shows, or bring the previous data back "
-                "with 'mailha restore --undo'",
+                f"with 'mailha restore --undo --ignore {counters.NAME}'",
             )
         self._require_disks()
