@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import shlex
 import time
+from typing import Iterator
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
@@ -20,8 +21,9 @@ from mailha.cluster.disks import FILESYSTEM
 from mailha.cluster.pacemaker import DEGRADED, HARD_EXIT_CODES, Failure, Status
 from mailha.common.errors import join_names
 from mailha.findings import catalog
-from mailha.findings.finding import CRITICAL, NOTE, Finding
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster, mail_servers
+from mailha.services.contents import JOBS, SERVICES_AGENT
 from mailha.site.backup import layout
 
 FATAL_EXIT_CODE = "6"
@@ -46,7 +48,7 @@ def explain(situation: Situation, resource: Resource) -> Finding:
                        "wait for the backup to finish, or abort it with "
                        f"'systemctl stop {layout.UNIT}' on its node")
     restore_ban = layout.ban_name(situation.cib, layout.RESTORE_BAN, name)
-    if situation.cib.by_id(restore_ban) is not None and _has_disks(situation, needed):
+    if dependencies & _banned(situation.cib, restore_ban) and _has_disks(situation, needed):
         return Finding(catalog.STOPPED, NOTE,
                        f"'{name}' is stopped for a restore", "Users get no mail.",
                        "on the node with the mail disk, 'mailha restore' continues it, and "
@@ -71,9 +73,27 @@ def explain(situation: Situation, resource: Resource) -> Finding:
                    "Users get no mail.", remedy)
 
 
+def find_waiting_jobs(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding if an unfinished restore keeps only the jobs stopped."""
+    for resource in all_resources(situation.cib):
+        if resource.agent != SERVICES_AGENT or resource.value("part") != JOBS:
+            continue
+        ban = layout.ban_name(situation.cib, layout.RESTORE_BAN, resource.identifier)
+        if _banned(situation.cib, ban) == {resource.identifier}:
+            yield Finding(catalog.JOBS_WAITING, WARNING,
+                          "the jobs wait until a restore has repaired the folders",
+                          "No cron job, timer or backup runs, because a purge could delete mail.",
+                          "on the node with the mail disk, 'mailha restore' continues, and "
+                          "'mailha restore --ignore repair' starts the jobs anyway")
+
+
 def held_for_takeover(cib: Cib) -> set[str]:
     """Return the resources that an unfinished takeover keeps stopped."""
-    services = cib.by_id(f"{TAKEOVER_HOLD}-services")
+    return _banned(cib, TAKEOVER_HOLD)
+
+
+def _banned(cib: Cib, ban: str) -> set[str]:
+    services = cib.by_id(f"{ban}-services")
     return set() if services is None else {reference.get("id", "") for reference in services}
 
 

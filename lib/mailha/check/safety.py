@@ -30,7 +30,7 @@ from mailha.pair.paths import TESTED_DEVICES
 from mailha.products.catalog import mail_servers
 from mailha.services import managers
 from mailha.services.contents import FILE as SITE_FILE
-from mailha.services.contents import ISOLATED, RESTORED
+from mailha.services.contents import ISOLATED, RESTORED, UNREPAIRED
 from mailha.site import monitor_pause, spare
 from mailha.site.replacement import unfinished_replacement
 from mailha.site.routed import read as read_routed
@@ -196,6 +196,12 @@ def no_cluster(machine: Machine, node: str) -> Finding:
                        f"{node} has no cluster, and 'mailha restore' has isolated its site",
                        "The site answers only at 127.0.0.1, sends nothing, and runs no job.",
                        f"if both nodes are lost for good: mailha {task} --pair-is-gone", node)
+    if machine.files.exists(UNREPAIRED):
+        task = "spare" if machine.files.exists(spare.STATE_DIRECTORY) else "restore"
+        return Finding(catalog.NO_CLUSTER, CRITICAL,
+                       f"{node} has no cluster, and the jobs wait until its folders are repaired",
+                       "No cron job or timer of the site runs, because a purge could delete mail.",
+                       f"mailha {task} --pair-is-gone; '--ignore repair' starts them anyway", node)
     if machine.files.exists(RESTORED) and not machine.files.exists(SITE_FILE):
         return Finding(catalog.NO_CLUSTER, CRITICAL,
                        f"{node} is a restored single server, and has no cluster",

@@ -49,6 +49,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from parameters.find_untested(situation.cib)
     yield from timeouts.find_problems(situation.cib, situation.status)
     yield from _resources(situation, [finding.resource for finding in wrong_parameters])
+    yield from outages.find_waiting_jobs(situation)
     yield from _old_configuration(situation)
     yield from _overwritten(situation)
     yield from _units(situation)

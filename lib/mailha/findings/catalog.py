@@ -234,6 +234,7 @@ SCHEDULE_SKIPPED = Kind("schedule-skipped", OWN, effects.NO_EFFECT)
 # The timer and the alerts
 WATCH_SETTINGS = Kind("watch-settings", OWN, effects.NO_EFFECT)
 WATCH_DIFFERS = Kind("watch-differs", OWN, effects.NO_EFFECT)
+JOBS_WAITING = Kind("jobs-waiting", OWN, effects.NO_EFFECT)
 BACKUP_FAILED = Kind("backup-failed", OWN, effects.NO_EFFECT)
 DISKS_APART = Kind("disks-apart", OWN, effects.NO_EFFECT)
 BACKUP_OLD = Kind("backup-old", OWN, effects.NO_EFFECT)

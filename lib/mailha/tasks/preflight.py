@@ -15,7 +15,7 @@ from mailha.node import libraries
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, shell
 from mailha.pair.software import install_hint
-from mailha.services.contents import FILE, ISOLATED, RESTORED, SINGLE_FILE
+from mailha.services.contents import FILE, ISOLATED, RESTORED, SINGLE_FILE, UNREPAIRED
 from mailha.site import spare
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
@@ -65,10 +65,12 @@ def has_mail_server(machine: Machine) -> bool:
 def require_not_isolated(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed for a machine on which a backup is being tested."""
     for node in nodes:
-        if node.exists(ISOLATED):
+        is_isolated = node.exists(ISOLATED)
+        if is_isolated or node.exists(UNREPAIRED):
+            state = "is still isolated" if is_isolated else "is not repaired yet"
             task = "spare" if node.exists(spare.STATE_DIRECTORY) else "restore"
             raise errors.Failed(
-                f"{node.name} has a restored site that is still isolated",
+                f"{node.name} has a restored site that {state}",
                 remedy=f"run 'mailha {task} --pair-is-gone' there, or install that machine again",
             )
 
