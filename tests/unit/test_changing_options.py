@@ -61,7 +61,8 @@ def test_restore_passes_ignore_on_to_its_unit(monkeypatch):
         [backup],
     )
     assert "damaged" in pair.run("restore /backup --yes").err
-    assert pair.run("restore /backup --yes --ignore mariadb").code == 0
+    result = pair.run("restore /backup --yes --ignore mariadb")
+    assert result.code == 0, result.err
     assert served(pair) == "restored"
 
 

@@ -59,8 +59,8 @@ These answers are rarely needed:
   unencrypted      whether encrypted data may move to an unencrypted disk (no)
   close-ports      whether a new pair closes, at each address of both nodes,
                    the ports that the firewall closes today (yes)
-  unknown-firewall  whether to continue although setup cannot tell which ports
-                   the firewall closes (no)
+  unknown-firewall  whether to continue although setup does not know which
+                   ports the firewall closes (no)
   sender-dns       whether to continue although outgoing mail may bounce,
                    because its new address lacks a PTR or SPF record (no)
   cluster, load    whether to create the cluster, and to migrate the mail (yes)
