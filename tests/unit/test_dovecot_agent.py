@@ -10,7 +10,7 @@ from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.agent import run
-from mailha.cluster import cib
+from mailha.cluster import boot, cib
 from mailha.node.commands import ChildResult
 from mailha.products.dovecot import agent
 
@@ -199,8 +199,18 @@ def test_busy_dovecot_is_not_taken_for_a_dead_one(node):
 
 
 def test_unreadable_cib_does_not_keep_the_mail_down(node):
+    stored = node.machine.children.run(cib.QUERY, timeout=1).stdout
+    node.machine.files.put(boot.STORED_CIB, b"<cib>" + stored + b"</cib>")
     node.machine.children.answer(cib.QUERY, code=102)
-    assert node.call("start", require_stonith="false") == 0
+    assert node.call("start", require_stonith="false") == 0 and node.call("stop") == 0
+    node.version = "2.2.36"
+    assert node.call("start", require_stonith="false") == 5
+
+
+def test_start_without_any_cib_does_not_skip_the_version_check(node, capfd):
+    node.machine.children.answer(cib.QUERY, code=102)
+    assert node.call("start", require_stonith="false") == 1 and node.unit.starts == 0
+    assert "cannot read the local CIB" in capfd.readouterr().err
 
 
 def test_start_reads_the_cib_once(node):

@@ -10,7 +10,7 @@ from mariadb_programs import set_default_directory
 from test_mariadb_agent import Node, answer_settings
 
 from mailha.check import settings
-from mailha.cluster import cib
+from mailha.cluster import boot, cib
 from mailha.findings import catalog
 from mailha.products import dumps
 from mailha.products.mariadb import data_directory, durability, release
@@ -87,6 +87,18 @@ def test_database_does_not_start_in_the_empty_mount_point(node):
     configure(node.machine, disk=NEW)
     code, reason = node.call("start")
     assert code == 1 and f"nothing is mounted at {NEW}" in reason and not node.alive()
+
+
+def test_unreadable_cib_does_not_let_the_database_start_without_its_disk(node):
+    configure(node.machine, disk=NEW)
+    stored = node.machine.children.run(cib.QUERY, timeout=1).stdout
+    node.machine.children.answer(["/usr/sbin/cibadmin"], code=102)
+    code, reason = node.call("start")
+    assert code == 1 and "cannot read the local CIB" in reason and not node.alive()
+    node.machine.files.put(boot.STORED_CIB, b"<cib>" + stored + b"</cib>")
+    assert f"nothing is mounted at {NEW}" in node.call("start")[1] and not node.alive()
+    node.machine.mount(NEW, source="/dev/sdb")
+    assert node.call("start") == (0, "")
 
 
 def test_running_local_database_is_degraded_and_not_restarted(node):

@@ -33,6 +33,20 @@ device, which tries twice.
 STORED_CIB = "/var/lib/pacemaker/cib/cib.xml"
 
 
+def current_or_stored_cib(machine: Machine, timeout: float) -> cib.Cib:
+    """Return the configuration or, if Pacemaker does not answer, its last copy on this node.
+
+    Raises cib.CibUnreadable if there is neither.
+    """
+    try:
+        return cib.read(machine, timeout)
+    except cib.CibUnreadable as error:
+        try:
+            return cib.parse(machine.files.read(STORED_CIB, 8 * cib.MAX_SIZE))
+        except (OSError, errors.Failed):
+            raise error from None
+
+
 def detection_time(corosync: str) -> float:
     """Return how many seconds Corosync takes to drop a dead node.
 

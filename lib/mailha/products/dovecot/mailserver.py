@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import Collection
 
 from mailha.agent.declaration import Call
-from mailha.cluster import cib
+from mailha.cluster import boot
 from mailha.cluster.cib import Cib
 from mailha.cluster.constraints import on_same_node, started_after
 from mailha.cluster.disks import filesystems
@@ -67,15 +67,11 @@ class Dovecot(MailServer):
 
     @cached_property
     def _disk(self) -> str:
-        """The mount point of the mail disk; "" outside a cluster, or if it is unknown."""
+        """The mount point of the mail disk; "" outside a cluster. Raises errors.Failed."""
         if not self.call.in_cluster:
             return ""
         timeout = min(CIB_TIMEOUT, self.call.time_left() / 4)
-        try:
-            configuration = self.checked_cib or cib.read(self.machine, timeout)
-        except errors.Failed as error:
-            self.call.log.warning(f"cannot check which Dovecot last ran on this data: {error}")
-            return ""
+        configuration = self.checked_cib or boot.current_or_stored_cib(self.machine, timeout)
         directories = disk_of(configuration.on(self.call.node), self.call.resource)
         if len(directories) > 1:        # a rule has chosen one of them
             directories = [path for path in directories if is_mountpoint(self.machine, path)]

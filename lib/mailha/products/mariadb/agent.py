@@ -14,7 +14,7 @@ import shlex
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.values import Name, Path
-from mailha.cluster import cib
+from mailha.cluster import boot, cib
 from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node.cgroups import default_path
@@ -111,11 +111,15 @@ def _start(call: Call, machine: Machine) -> None:
 
 
 def _require_cluster_disk(call: Call, machine: Machine) -> None:
-    """Raise an error if the server would evidently miss its disk. Any doubt permits the start."""
+    """Raise an error if the server would evidently miss its disk, or if there is no CIB.
+
+    A doubt about the server's settings permits the start.
+    """
     timeout = min(durability.TIMEOUT, call.time_left() / 8)
+    configuration = boot.current_or_stored_cib(machine, timeout)
     try:
         settings = durability.read_configured_settings(machine, timeout)
-        refusal = data_directory.find_refusal(machine, cib.read(machine, timeout), settings)
+        refusal = data_directory.find_refusal(machine, configuration, settings)
     except errors.Failed as error:
         call.log.warning(f"cannot check that the data are on a disk of the cluster: {error.reason}")
         return
