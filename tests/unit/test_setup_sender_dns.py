@@ -12,6 +12,7 @@ from test_task_setup_address import NEW, NEW6, OLD, sending_pair
 from mailha.services import contents
 from mailha.services.contents import Contents, SiteUnit
 from mailha.site import senders
+from mailha.site.dns_records import AddressRecords
 from mailha.steps import corosync
 from mailha.tasks.setup import sender_questions
 
@@ -39,6 +40,31 @@ def test_answers_file_can_accept_the_rejections():
     pair = two_machines("reset.alice: no\nsender-dns: yes\n")
     spf_refuses(pair, ADDRESS)
     assert pair.run(SETUP).code == 0
+
+
+@pytest.mark.parametrize(
+    "names, spf, stops",
+    [
+        (["mx.example.com"], "pass", False),
+        (["mx.example.com"], "fail", True),
+        (["host.provider.example"], "pass", True),
+        ([], "pass", True),
+    ],
+)
+def test_forward_record_may_follow_after_setup(monkeypatch, names, spf, stops):
+    old, new = "192.0.2.11", "192.0.2.25"
+    records = {
+        old: AddressRecords(["mx.example.com"], True, {"example.com": "pass"}),
+        new: AddressRecords(names, False, {"example.com": spf}),
+    }
+    mta = senders.SendingMta(["mx.example.com", "example.com"], [4])
+    monkeypatch.setattr(senders, "read_mta", lambda machine: mta)
+    monkeypatch.setattr(senders.dns_records, "look_up", lambda *_: records)
+    monkeypatch.setattr(senders.address_files, "bound_sources", lambda machine: [])
+    monkeypatch.setattr(senders.routes, "own_sources", lambda *_: [old])
+    [remark] = senders.remarks_before_binding(None, [new])
+    assert remark.startswith(senders.LOSS_PREFIX) == stops
+    assert stops or "right after setup" in remark
 
 
 def test_name_server_without_an_answer_does_not_stop_setup():
@@ -71,7 +97,7 @@ def test_new_address_of_a_running_pair_waits_for_the_dns_records(name, address):
 )
 def test_exim_sends_from_the_floating_address_only_with_debians_macro(transport, is_bound):
     node = SimpleNamespace(
-        attempt=lambda argv: SimpleNamespace(stdout="/etc/exim4/exim4.conf\n"),
+        run=lambda argv: "/etc/exim4/exim4.conf",
         read={"/etc/exim4/exim4.conf": f"remote_smtp:\n  driver = smtp\n{transport}"}.get,
     )
     site = Contents(units=[SiteUnit("exim4.service", "mta")])

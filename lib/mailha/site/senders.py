@@ -27,7 +27,9 @@ MAX_DOMAINS = 12
 TIMEOUT = 10.0
 
 LOSS_PREFIX = "warning: "
-"""Begins each of setup's remarks that names a missing record."""
+"""Begins each of setup's remarks that names a record which must be set before setup."""
+
+_NO_FORWARD_RECORD = "is not in the forward record (A or AAAA) of its PTR name"
 
 _BEHIND_NAT = [ipaddress.ip_network(network) for network in (
     "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")]
@@ -50,11 +52,14 @@ class DnsComparison(NamedTuple):
     losses: one sentence for each address that other servers trust less than the old one.
     unknown: why something was not compared.
     may_be_public: False if the addresses are private, or none of them has a reverse name.
+    only_forward: the losses that a change of A or AAAA ends. Clients follow those records, so they
+        cannot be changed before the address serves.
     """
 
     losses: list[str]
     unknown: list[str]
     may_be_public: bool = False
+    only_forward: Sequence[str] = ()
 
 
 def read_mta(machine: Machine) -> SendingMta:
@@ -115,13 +120,17 @@ def compare(machine: Machine, sources: Sequence[str], old: Sequence[str]) -> Dns
     records = dns_records.look_up(machine, sorted(set(references).union(*references.values())),
                                   mta.domains)
     losses = []
+    only_forward = []
     for source, others in references.items():
         for other in others:
             if lacks := list(_losses(records[source], records[other], mta)):
                 losses.append(f"unlike {other}, the source address {source} {' and '.join(lacks)}")
+                if all(lack.startswith(_NO_FORWARD_RECORD) for lack in lacks):
+                    only_forward.append(losses[-1])
                 break
     unknown += sorted({record.unknown for record in records.values() if record.unknown})
-    return DnsComparison(losses, unknown, any(record.names != [] for record in records.values()))
+    may_be_public = any(record.names != [] for record in records.values())
+    return DnsComparison(losses, unknown, may_be_public, only_forward)
 
 
 def _losses(new: AddressRecords, old: AddressRecords, mta: SendingMta) -> Iterator[str]:
@@ -131,7 +140,7 @@ def _losses(new: AddressRecords, old: AddressRecords, mta: SendingMta) -> Iterat
     elif old.names and new.names and helo in old.names and helo not in new.names:
         yield f"has the PTR record {new.names[0]} in place of {helo}"
     elif new.names and old.is_confirmed and new.is_confirmed is False:
-        yield f"is not in the forward record (A or AAAA) of its PTR name {new.names[0]}"
+        yield f"{_NO_FORWARD_RECORD} {new.names[0]}"
     refusing = [domain for domain in mta.domains
                 if old.spf.get(domain) == "pass" and new.spf.get(domain, "pass") != "pass"]
     if refusing:
@@ -161,8 +170,12 @@ def remarks_before_binding(machine: Machine, sources: Sequence[str]) -> list[str
         result = compare(machine, sources, today)
     except errors.MailhaError as error:
         result = DnsComparison([], [error.reason])
-    remarks = [f"{LOSS_PREFIX}{loss}. Other servers may reject mail from it"
-               for loss in result.losses]
+    remarks = []
+    for loss in result.losses:
+        if loss in result.only_forward:
+            remarks.append(f"note: {loss}. Change that record right after setup")
+        else:
+            remarks.append(f"{LOSS_PREFIX}{loss}. Other servers may reject mail from it")
     if result.unknown:
         remarks.append("note: the DNS records for outgoing mail were not fully checked: "
                        + "; ".join(result.unknown))

@@ -44,7 +44,7 @@ def will_be_bound(active: Node, site: Contents) -> bool:
     if programs.EXIM not in programs.rows_for_site(site):
         return senders.is_bound_by_setup(site)
     # Setup defines a macro, which only Debian's transport uses.
-    path = active.attempt(["exim", "-bP", "config_file"]).stdout.strip()
+    path = active.run(["exim", "-bP", "config_file"]).strip()
     configuration = active.read(path) if path else None
     return bool(_EXIM_INTERFACE.search(configuration or ""))
 
@@ -62,6 +62,7 @@ def _ask(terminal: Terminal, questions: Questions, active: Node, sources: Sequen
     if not questions.agree(ANSWER, question, given=NO[0]):
         raise FatalError(
             "other servers may reject mail from the new source address; nothing was changed",
-            remedy="add the DNS records that it lacks, and run 'mailha setup' again; to continue "
-            f"without them, answer yes, or write '{ANSWER}: yes' in the answers file",
+            remedy="add its PTR record, name it in SPF with ip4: or ip6:, and run 'mailha setup' "
+            f"again; to continue without them, answer yes, or write '{ANSWER}: yes' in the "
+            "answers file",
         )
