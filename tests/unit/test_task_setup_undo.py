@@ -61,9 +61,10 @@ LIST_TABLE = ["nft", "--stateless", "list", "table", "inet", "mailha"]
 TABLE = "table inet mailha {\n\tchain closed_ports {\n\t\ttcp dport 3306 counter drop\n\t}\n}"
 
 
-def test_closed_ports_stay_closed_on_the_single_server():
+@pytest.mark.parametrize("clients", [[], ["0.0.0.0/0"], ["::/0"]])
+def test_closed_ports_stay_closed_on_the_single_server(clients):
     pair = finished_pair()
-    pair.alice.write(closed_ports.FILE, closed_ports.file_text({"3306": []}))
+    pair.alice.write(closed_ports.FILE, closed_ports.file_text({"3306": clients}))
     pair.alice.children.answer(LIST_TABLE, code=1, stderr=b"Error: No such file or directory")
     code, _, err = pair.run(UNDO)
     assert code == 1 and "mailha setup --load-ports" in err and pair.cluster.online

@@ -229,7 +229,7 @@ def _port_commands(active: Node) -> Iterator[tuple[list[str], list[str]]]:
 
 @remote("dissolve.closed_ports")
 def _closed_ports(machine: Machine) -> list[int]:
-    return sorted(closed_ports.listed(machine))
+    return sorted(closed_ports.listed(machine, 4) | closed_ports.listed(machine, 6))
 
 
 def _mount_commands(
