@@ -8,9 +8,12 @@ from typing import Callable
 
 import pytest
 from bluemind_node import ADDRESS, VERSIONS, Node
+from cli_machine import configuration
 from configurations import DATA
 from fake_machine import FakeUnit, Program
 
+from mailha.check import next_start
+from mailha.cluster import cib
 from mailha.products.bluemind import profile
 
 Make = Callable[..., Node]
@@ -88,6 +91,18 @@ def test_disk_on_which_a_power_cut_empties_messages_is_refused(make_bluemind: Ma
     new.refuses(5, "a power cut would empty recent messages", "/var/spool/bm-hsm/data")
     new.machine.mount("/var/spool/bm-hsm", "btrfs", "/dev/san", "rw,sync")
     new.started()
+
+
+def test_check_tells_a_running_server_of_that_refusal(make_bluemind: Make) -> None:
+    node = make_bluemind("5.1").started()
+    cluster = cib.parse(configuration(
+        f'<primitive id="{node.resource}" class="ocf" provider="mailha" type="bluemind">'
+        f'<instance_attributes id="a"><nvpair id="d" name="data_dir" value="{node.record}"/>'
+        '</instance_attributes></primitive>'))
+    assert next_start.collect(node.machine, cluster, []) == []
+    node.machine.mount("/var/spool/bm-hsm", "btrfs", "/dev/san")
+    [problem] = next_start.collect(node.machine, cluster, [])
+    assert problem.is_certain and "'sync' option" in problem.remedy
 
 
 def test_read_only_directory_is_refused(mailnode: Node) -> None:

@@ -68,12 +68,10 @@ def test_correct_or_remote_server_socket_is_accepted(node: Node, name: str, valu
     assert "does not listen at" not in node.started().call("validate-all", level=10).log
 
 
-@pytest.mark.parametrize("storage", ["files", "auto"])
-def test_attachments_on_the_system_disk_are_refused(node: Node, storage: str) -> None:
-    """With "auto", a new database selects files, which a failover would leave behind."""
+def test_attachments_on_the_system_disk_are_refused(node: Node) -> None:
     text = node.machine.files.content["/etc/kopano/server.cfg"].decode()
     text = text.replace(str(node.data), "/srv/kopano")
-    node.write("server", text.replace("storage = files", f"storage = {storage}"))
+    node.write("server", text)
     node.refuses(1, "/srv/kopano/attachments", "root file system")
     node.write("server", text.replace("storage = files", "storage = database"))
     node.started()

@@ -12,6 +12,7 @@ busy           distinguishes a busy dagent from one that has leaked its threads
 configuration  the addresses, sockets and data directories that SERVICE.cfg sets
 cfg, options   the parser for the .cfg files, and the options that each release accepts
 files          pid files, sockets, /run/kopano and the attachment directories
+attachments    whether the database selects files, with attachment_storage = auto
 counters       the counters in its database, which a restore raises
 installed      the installed version
 logs           the log message that explains why a service exited

@@ -87,6 +87,10 @@ class ServiceConfiguration:
                                  "agent cannot read", "write the literal value")
         return value
 
+    def database_password(self) -> str:
+        """Return the server's password for its database."""
+        return self._assigned.get("mysql_password", "")
+
     def key_error(self, key: str, problem: str, remedy: str) -> errors.NotAllowedHere:
         """Return an error that names a key with its file and line."""
         assignment = self._settings.assigned.get(key)

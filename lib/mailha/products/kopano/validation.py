@@ -9,7 +9,7 @@ from typing import Iterator
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.kopano import files
+from mailha.products.kopano import attachments, files
 from mailha.products.kopano.configuration import ServiceConfiguration
 from mailha.products.kopano.group import configurations, installed_version, service
 from mailha.services import synchronous
@@ -116,6 +116,30 @@ class KopanoValidation(Validation):
 
     def data(self) -> Iterator[errors.MailhaError]:
         """Yield an error for data that are not mounted, or that a power cut would empty."""
+        problems = list(self._data_problems())
+        server = self.configurations.get("server")
+        if problems and server and server.value("attachment_storage", "") == "auto":
+            problems = self._problems_with_auto(server, problems)
+        yield from problems
+
+    def _problems_with_auto(self, server: ServiceConfiguration, problems: list[errors.MailhaError]
+                            ) -> list[errors.MailhaError]:
+        """Drop the problems of the attachment directory, unless the database says it is in use."""
+        directories = server.data_paths
+        server.data_paths = ()
+        if others := list(self._data_problems()):
+            return others
+        try:
+            if not attachments.are_files(self._machine, server, disk_timeout(self._call)):
+                return []
+        except errors.Failed as error:
+            self._call.log.warning(f"{problems[0].reason}. That loses mail if Kopano's database "
+                                   f"selects file storage, which is unknown: {error.reason}")
+            problems = []
+        server.data_paths = directories
+        return problems
+
+    def _data_problems(self) -> Iterator[errors.MailhaError]:
         yield from super().data()
         if "server" not in self.names or "server" not in self.configurations:
             return
