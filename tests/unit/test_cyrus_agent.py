@@ -691,6 +691,7 @@ def test_partition_on_the_root_file_system_is_refused(node: Node, tmp_path: Path
 
 def test_sieve_scripts_that_a_failover_would_leave_behind_are_refused(node: Node) -> None:
     """Without sievedir, timsieved stores them in /usr/sieve."""
+    node.machine.files.directories.add("/usr/sieve")
     with_sievedir = node.one.imapd_text
     node.one.imapd_text = with_sievedir.replace("sievedir:", "# sievedir:")
     node.write(node.one)
@@ -701,6 +702,7 @@ def test_sieve_scripts_that_a_failover_would_leave_behind_are_refused(node: Node
 
 
 def test_server_without_timsieved_needs_no_sievedir(node: Node) -> None:
+    node.machine.files.directories.add("/usr/sieve")
     node.one.imapd_text = node.one.imapd_text.replace("sievedir:", "# sievedir:")
     node.write(node.one)
     edit(node, 'cmd="timsieved', 'cmd="imapd')

@@ -9,6 +9,7 @@ from cyrus_instance import BIN, USER, Node, prepare
 
 from mailha.check import next_start, settings
 from mailha.cluster import cib
+from mailha.common import errors
 from mailha.node.commands import ChildResult
 from mailha.products.cyrus.product import PRODUCT
 
@@ -49,6 +50,26 @@ def test_check_reports_a_duplicate_service(node, active, capfd):
     assert finding.level == "warning" and finding.check == ("cannot-start" if active else "setting")
     assert f"{node.one.conf} line 6: imap: line 5 already has a service" in finding.found
     assert "rename it" in finding.remedy
+
+
+def test_sieve_without_a_directory_stores_nothing_and_is_not_refused(node):
+    node.one.imapd_text = node.one.imapd_text.replace("sievedir:", "# sievedir:")
+    node.write(node.one)
+    assert node.start().code == 0 and checked(node) == []
+    node.machine.files.directories.add("/usr/sieve")
+    [finding] = checked(node)
+    assert finding.check == "cannot-start" and "without sievedir" in finding.found
+
+
+def test_setup_refuses_sieve_scripts_that_would_stay_behind(node):
+    stock = b"configdirectory: /var/lib/cyrus\npartition-default: /var/spool/cyrus/mail\n"
+    node.machine.files.put("/etc/imapd.conf", stock)
+    assert PRODUCT.databases(node.machine) == []
+    node.machine.files.directories.add("/usr/sieve")
+    with pytest.raises(errors.Failed, match="'sievedir: /var/lib/cyrus/sieve'"):
+        PRODUCT.databases(node.machine)
+    node.machine.files.put("/etc/imapd.conf", stock + b"sievedir: /var/lib/cyrus/sieve\n")
+    assert PRODUCT.databases(node.machine) == []
 
 
 def test_check_reports_imapd_conf_that_cyrus_refuses(node):

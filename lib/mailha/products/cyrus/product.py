@@ -15,7 +15,7 @@ from mailha.products.cyrus import (config_reader, index_repair, mail_store, mast
                                    storage_agent, upgrade, validation)
 from mailha.products.cyrus.agent import AGENT
 from mailha.products.cyrus.group import NAME
-from mailha.products.cyrus.imapd import SASLDB
+from mailha.products.cyrus.imapd import SASLDB, SIEVE_DEFAULT
 from mailha.products.cyrus.index import COUNTER_FILE
 from mailha.products.cyrus.profile import CONFIGURATION, PROGRAM_DIRECTORIES, SERVICES, USER, unit
 from mailha.products.mail_store import MailStore
@@ -83,6 +83,19 @@ class CyrusProduct(Product):
             and not machine.files.link(SASLDB) and not _postfix_uses_sasldb(machine)
         return Accounts(imapd.saslauthd, imapd.sasldb, imapd.value("servername"),
                         SASLDB if is_default_sasldb_unused else "")
+
+    def databases(self, machine: Machine) -> list[str]:
+        """Raise errors.Failed if the Sieve scripts would stay on this machine. Return none."""
+        if not all(map(machine.files.exists, (SIEVE_DEFAULT, CONFIGURATION))):
+            return []
+        imapd = config_reader.read_imapd(machine, CONFIGURATION, DISK_TIMEOUT)
+        if imapd.lacks_sievedir:
+            target = f"{imapd.directory}/sieve"
+            raise errors.Failed(
+                f"a failover would leave the Sieve scripts in {SIEVE_DEFAULT} behind",
+                remedy=f"move that directory to {target}, write 'sievedir: {target}' in "
+                       f"{CONFIGURATION}, and restart Cyrus")
+        return []
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
         """Return the settings of each instance that the next start would refuse or ignore.

@@ -142,7 +142,8 @@ class CyrusValidation(Validation):
             if use.purpose != TRANSIENT:
                 yield use.path, self.instance.configuration
         offers_sieve = any(entry.program == "timsieved" for entry in self.configurations.entries)
-        if offers_sieve and imapd.lacks_sievedir:
+        # Cyrus's user cannot create that directory. Without it, there is no script to lose.
+        if offers_sieve and imapd.lacks_sievedir and self._machine.files.exists(SIEVE_DEFAULT):
             yield SIEVE_DEFAULT, f"{self.instance.configuration}, without sievedir,"
 
     def software(self) -> Iterator[errors.MailhaError]:
