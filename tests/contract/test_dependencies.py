@@ -19,7 +19,7 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 OPTIONAL = {
     "it belongs to the mail server or the database that it is called for": """
         doveadm doveconf dovecot exim postconf postfix postqueue postsuper my_print_defaults
-        mariadbd mysql mysqld mariadb-upgrade sasldblistusers2 saslpasswd2 sendmail""",
+        mariadbd mysql mysqld mariadb-upgrade psql sasldblistusers2 saslpasswd2 sendmail""",
     "it is called only on a system that uses it": """
         dnf rpm zypper fail2ban-client locale-gen matchpathcon lvextend vgs pvresize multipathd
         lvchange lvcreate xfs_growfs multipath iscsiadm udevadm sudo visudo cvtsudoers""",

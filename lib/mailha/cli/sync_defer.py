@@ -27,7 +27,7 @@ TIMEOUT = 10.0
 
 def defer_until_current(machine: Machine, log: Callable[[str], None]) -> None:
     """Defer mail until this node is up to date. Raises errors.Failed."""
-    if deferral.requesters(machine):
+    if deferral.is_requested(machine):
         soft_bounce.prepare(machine)
         deferral.activate(machine)
         log("deferring the mail that this node would reject, because its configuration may be old")
@@ -35,7 +35,7 @@ def defer_until_current(machine: Machine, log: Callable[[str], None]) -> None:
     applied: list[float | None] = []
     restarted: set[str] = set()
     check_at = 0.0
-    while deferral.requesters(machine):
+    while deferral.is_requested(machine):
         times = [machine.files.modified(path) for path in soft_bounce.main_files(machine)]
         if times != applied or machine.clock.monotonic() >= check_at:
             soft_bounce.apply(machine, restarted, log)

@@ -57,6 +57,8 @@ resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node
 This agent also writes the missing guards of the site's other resources; 'mailha guards show' lists
 them all. The start of the services part merges the accounts that config-sync has received into
 /etc/passwd, /etc/shadow, /etc/group, /etc/gshadow and /etc/hosts. A stop does not undo that.
+While a user is missing, the node defers the mail that it would reject, and monitor repeats the
+merge and reports "degraded".
 
 While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
 succeeds without any check, as long as /run/mailha/update/in-place has a modification time in

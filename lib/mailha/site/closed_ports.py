@@ -7,6 +7,7 @@ closes. It never drops SSH at a fixed address, nor a connection from the machine
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from typing import Mapping, Sequence
@@ -20,6 +21,9 @@ FILE = "/etc/mailha/closed-ports"
 
 LOADED = "/run/mailha/closed-ports"
 """Exists while the table is loaded, so that a node without FILE never needs nft."""
+
+LAST_GOOD = "/var/lib/mailha/closed-ports"
+"""The last valid text of FILE. It applies while FILE has an error."""
 
 TABLE = "inet mailha"
 EVERY_PORT = "*"
@@ -93,7 +97,10 @@ def _read(machine: Machine) -> str:
 
 def table(machine: Machine, floating: Sequence[str]) -> str:
     """Return the table for FILE, or "" if it lists no port. Raises errors.Failed."""
-    text = _read(machine)
+    return _table(machine, _read(machine), floating)
+
+
+def _table(machine: Machine, text: str, floating: Sequence[str]) -> str:
     allowed = parse(text)
     trusted = allowed.pop(EVERY_PORT, []) + _nodes(machine)
     if not allowed:
@@ -148,12 +155,43 @@ def _family(address: str) -> str:
 
 
 def load(machine: Machine, floating: Sequence[str]) -> None:
-    """Replace the table in one transaction. Raises errors.MailhaError."""
-    text = table(machine, floating)
-    if not text:
+    """Replace the table in one transaction. Raises errors.MailhaError.
+
+    If FILE has an error, load LAST_GOOD or else the valid entries, and then raise the error.
+    """
+    text = ""
+    try:
+        text = _read(machine)
+        parse(text)
+    except errors.Failed:
+        if substitute := _table(machine, machine.files.text(LAST_GOOD) or _valid(text), floating):
+            _apply(machine, substitute)
+        raise
+    rules = _table(machine, text, floating)
+    if not rules:
         unload(machine)
         return
-    machine.children.run(["nft", "-f", "-"], stdin=(DELETE + text).encode(), timeout=TIMEOUT)
+    _apply(machine, rules)
+    if machine.files.text(LAST_GOOD) != text:
+        with contextlib.suppress(errors.Failed):    # a full disk: the ports are closed all the same
+            machine.files.make_directory(os.path.dirname(LAST_GOOD))
+            machine.files.write_atomic(LAST_GOOD, text.encode(errors="replace"))
+
+
+def _valid(text: str) -> str:
+    """Return a list without its invalid ports and clients."""
+    lines = [line for line in text.splitlines() if line == EVERY_INTERFACE]
+    for line in text.splitlines():
+        port, *clients = line.partition("#")[0].split() or [EVERY_PORT]
+        for entry in [port, *(f"{port} {client}" for client in clients)]:
+            with contextlib.suppress(errors.Failed):
+                parse(entry)
+                lines.append(entry)
+    return "\n".join(lines)
+
+
+def _apply(machine: Machine, rules: str) -> None:
+    machine.children.run(["nft", "-f", "-"], stdin=(DELETE + rules).encode(), timeout=TIMEOUT)
     machine.files.make_directory(os.path.dirname(LOADED))
     machine.files.write_atomic(LOADED, b"")
 
@@ -163,3 +201,5 @@ def unload(machine: Machine) -> None:
     if machine.files.exists(LOADED):
         machine.children.run(["nft", "-f", "-"], stdin=DELETE.encode(), timeout=TIMEOUT)
         machine.files.remove(LOADED)
+    if machine.files.exists(LAST_GOOD):
+        machine.files.remove(LAST_GOOD)

@@ -13,6 +13,7 @@ returns while a member still has files open on the mail disk.
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 from typing import Iterator, Mapping, Sequence
 
@@ -35,7 +36,7 @@ from mailha.site import closed_ports, mounts_agent, unit_guards
 from mailha.site.docker import engine
 from mailha.site.docker import health as containers
 from mailha.site.docker import service as docker
-from mailha.sync import accounts
+from mailha.sync import accounts, deferral
 
 READY_TIMEOUT = 60.0
 """Guarantee: a slow or dead service delays the mail server's start by at most this many seconds."""
@@ -85,11 +86,12 @@ def start(call: Call, machine: Machine) -> None:
     """
     site, part = contents.read(machine), call.parameters["part"]
     if part == SERVICES:
+        for problem in _merge_accounts(machine, site):
+            call.log.warning(problem)
         try:
-            for warning in accounts.merge(machine, site):
-                call.log.warning(warning)
+            _defer_for_missing_users(call, machine)
         except errors.MailhaError as error:
-            call.log.warning(f"the accounts may be out of date: {error}")
+            call.log.warning(f"cannot check whether users are missing: {error}")
     if part in (SERVICES, MAILSERVER):  # a flush of the firewall restarts only Docker
         _close_ports(call, machine, site.floating)
     units = _units_to_run(machine, site, part)
@@ -116,6 +118,41 @@ def start(call: Call, machine: Machine) -> None:
         flush_request.send(machine, call.log.warning, call.time_left() / 4)
     if _is_docker(site, part):
         docker.wait_until_ready(call, machine, site)
+
+
+def _merge_accounts(machine: Machine, site: Contents) -> list[str]:
+    """Merge the other node's accounts, and return the problems."""
+    try:
+        return accounts.merge(machine, site)
+    except errors.MailhaError as error:
+        return [f"the accounts may be out of date: {error}"]
+
+
+def _defer_for_missing_users(call: Call, machine: Machine) -> list[str]:
+    """Begin or end the deferral of mail, and return the missing users. Raises errors.Failed."""
+    missing = accounts.missing_users(machine)
+    if missing:
+        deferral.begin_for_users(machine, call.log.warning)
+    else:
+        deferral.end_for_users(machine)
+    return missing
+
+
+def _retry_missing_users(call: Call, machine: Machine, site: Contents) -> errors.Degraded | None:
+    """Repeat a merge that has left users out, and report those who are still missing."""
+    if call.parameters["part"] != SERVICES or not machine.files.exists(deferral.MISSING_USERS):
+        return None
+
+    def merge() -> bytes:   # in a child, because the SSH keys are on the mail disk
+        return os.fsencode("".join(_merge_accounts(machine, site)[:1]))
+
+    problem = os.fsdecode(machine.children.bounded(merge, timeout=call.time_left() / 3))
+    missing = _defer_for_missing_users(call, machine)
+    if not missing:
+        return None
+    more = f" and {len(missing) - 1} more" if missing[1:] else ""
+    return errors.Degraded(f"this node lacks the user {missing[0]}{more}, and defers the mail that "
+                           "it would reject", remedy=problem)
 
 
 def _is_docker(site: Contents, part: str) -> bool:
@@ -171,6 +208,9 @@ def stop(call: Call, machine: Machine) -> None:
     for name in patterns:
         _downtime(call, machine, name).reset()
     silence.forget(call, machine)
+    if call.parameters["part"] == SERVICES:
+        with contextlib.suppress(errors.Failed):    # a failed stop would fence the node
+            deferral.end_for_users(machine)
 
 
 def _stop_units(call: Call, machine: Machine, patterns: Sequence[str],
@@ -276,11 +316,14 @@ def _monitor(call: Call, machine: Machine) -> None:
         down = _restart_dead_units(call, machine,
                                    [unit for unit in units if unit.daemon or unit.listens
                                     or not unit.name.endswith(".service")])
+        missing_users = _retry_missing_users(call, machine, site)
     except errors.MailhaError as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     if not down:
         if _is_docker(site, call.parameters["part"]) and engine.is_running(machine):
             containers.monitor(call, machine, site)
+        if missing_users:
+            raise missing_users
         return
     if call.parameters["part"] in (MAILSERVER, MTA) and not _is_updating(machine) and any(
             unit.listens and _downtime(call, machine, unit.name).seconds() >= RECOVER_AFTER
@@ -415,6 +458,8 @@ stop succeeds only when no container has a process.
 This agent also writes the missing guards of the site's other resources; 'mailha guards show' lists
 them all. The start of the services part merges the accounts that config-sync has received into
 /etc/passwd, /etc/shadow, /etc/group, /etc/gshadow and /etc/hosts. A stop does not undo that.
+While a user is missing, the node defers the mail that it would reject, and monitor repeats the
+merge and reports "degraded".
 
 {updating.DESCRIPTION}""",
     parameters=(

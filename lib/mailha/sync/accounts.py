@@ -250,6 +250,17 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
     return merger.warnings + [reason for user, reason in failures.items() if user in admins]
 
 
+def missing_users(machine: Machine) -> list[str]:
+    """Return the other node's users whom no merge has created here. Raises errors.Failed."""
+    if not machine.files.exists(FILE):
+        return []
+    base = _read_base(machine)
+    names = set(base.pending["passwd"])
+    if received := _received(machine):
+        names.update(received.tables["passwd"].keys() - base.tables["passwd"].keys())
+    return sorted(names - AccountFile(machine, "passwd").rows.keys())
+
+
 def received_system_accounts(machine: Machine) -> list[SystemAccount]:
     """Return the system accounts in the other node's export. Raises errors.Failed."""
     received = _received(machine)

@@ -2,8 +2,9 @@
 """Defer the mail that the MTA would reject, while this node may have an old configuration.
 
 mailha-deferral.service keeps the deferral up, and exits when mailha.sync.outdated has no record
-any more. It changes nothing in /etc: a changed file would count as this node's newer version, and
-would replace the peer's. Everything is in /run, so each start of the mail requests it again.
+any more and no user is missing. It changes nothing in /etc: a changed file would count as this
+node's newer version, and would replace the peer's. Everything is in /run, so each start of the mail
+requests it again.
 
 Postfix gets soft_bounce from mailha.products.postfix.soft_bounce. Exim's configuration tests FLAG.
 """
@@ -28,15 +29,31 @@ FLAG = f"{DIRECTORY}/active"
 REQUESTS = f"{DIRECTORY}/resources"
 """Has an empty file for each config-sync resource that has requested the deferral."""
 
+MISSING_USERS = f"{DIRECTORY}/missing-users"
+"""Exists while the site runs here without a user whom the other node has."""
+
 START_TIMEOUT = 15.0
 
 
 def begin_if_outdated(machine: Machine, resource: str, warn: Callable[[str], None]) -> None:
     """Start the deferral if a resource has a record, and wait for it. A failure is a warning."""
+    if machine.files.exists(SyncPlaces(resource).outdated):
+        _begin(machine, resource_path(REQUESTS, resource), warn)
+
+
+def begin_for_users(machine: Machine, warn: Callable[[str], None]) -> None:
+    """Start the deferral because users are missing, and wait for it. A failure is a warning."""
+    _begin(machine, MISSING_USERS, warn)
+
+
+def end_for_users(machine: Machine) -> None:
+    """End the request of begin_for_users(). Raises errors.Failed."""
+    if machine.files.exists(MISSING_USERS):
+        machine.files.remove(MISSING_USERS)
+
+
+def _begin(machine: Machine, request: str, warn: Callable[[str], None]) -> None:
     try:
-        if not machine.files.exists(SyncPlaces(resource).outdated):
-            return
-        request = resource_path(REQUESTS, resource)
         if machine.files.exists(request) and machine.cgroups.populated(default_path(UNIT)):
             return
         machine.files.make_directory(REQUESTS)
@@ -44,6 +61,11 @@ def begin_if_outdated(machine: Machine, resource: str, warn: Callable[[str], Non
         machine.children.run(["systemctl", "start", UNIT], timeout=START_TIMEOUT)
     except errors.Failed as error:
         warn(f"mail for newer users may bounce: {error.reason}; see 'journalctl -u {UNIT}'")
+
+
+def is_requested(machine: Machine) -> bool:
+    """Return True while there is a reason to defer."""
+    return bool(requesters(machine)) or machine.files.exists(MISSING_USERS)
 
 
 def requesters(machine: Machine) -> list[str]:
