@@ -4,6 +4,7 @@
 import contextlib
 import itertools
 import os
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -75,6 +76,7 @@ class Copy(transfer.SpareCopy):
         if "--relative" in argv and not is_for_new_directories:
             self._act(ADDING if "--ignore-existing" in argv else CHANGES if stdin else FIRST)
         argv = [word.replace(transfer.MIRROR, f"{self._top}/mirror") for word in argv]
+        argv[0] = shutil.which(argv[0])  # as systemd-run does
         result = subprocess.run(argv, input=stdin, capture_output=True, env=environment)
         return ChildResult(result.returncode, result.stdout, result.stderr)
 

@@ -19,7 +19,8 @@ ANY_FILE = "+! */"
 
 LISTING = "--out-format=%i %n"
 
-_VANISHED = re.compile(r"find: .*: (No such file or directory|Not a directory)")
+_VANISHED = re.compile(r"(/\S*/)?find: .*: (No such file or directory|Not a directory)")
+"""systemd-run starts find by its whole path, which find then uses as its name."""
 
 Places = Mapping[str, Collection[str]]
 """The paths of each inode."""
