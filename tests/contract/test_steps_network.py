@@ -267,7 +267,10 @@ def test_port_that_docker_publishes_stays_closed(machines, pair):
         listen(host, (1143, 1993), container)
         host.sh(PUBLISH)
     alice.sh("iptables -A INPUT -p tcp -m multiport --dports 143,993 -j DROP")
-    assert exposed(pair) == {}, "Docker's ports bypass INPUT"
+    add_addresses(alice, ALICE6)
+    alice.sh("""nft 'table inet mailha_docker { chain no_proxy {
+type filter hook input priority -1; tcp dport 993 reject with tcp reset; }; }'""")
+    assert exposed(pair) == {}, "Docker's ports bypass INPUT, and each node guards its proxy"
 
     alice.sh("iptables -A DOCKER-USER -p tcp -m conntrack --ctorigdstport 143 -j DROP")
     listen(alice)

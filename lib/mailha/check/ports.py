@@ -40,6 +40,7 @@ class PortFacts:
     rules: the node's firewall as text, for a backup.
     fixed: the closed ports, by fixed address on an interface that faces the outside.
     leaks: the ports that are open although closed_ports.FILE lists them, by address.
+    only_ipv4: the ports that this file leaves open for IPv6.
     """
 
     tested: list[int] = field(default_factory=list)
@@ -49,6 +50,7 @@ class PortFacts:
     rules: str = ""
     fixed: dict[str, list[int]] = field(default_factory=dict)
     leaks: dict[str, list[int]] = field(default_factory=dict)
+    only_ipv4: list[int] = field(default_factory=list)
 
 
 def version_of(address: str) -> int:
@@ -107,6 +109,7 @@ def _test_addresses(machine: Machine, site: Contents, rules: list[firewall.Rules
     """Add the closed ports of each address. An idle standby counts with the table it would load."""
     listed = {version: closed_ports.listed(machine, version) for version in routes.EVERYONE}
     all_listed = listed[4] | listed[6]
+    facts.only_ipv4 = sorted(listed[4] - listed[6])
     if not is_active and not all_listed.intersection(facts.listening):
         rules = with_list(machine, rules, site.floating)
     # A standby lacks the rules of Docker, which open its ports in spite of most firewalls.
@@ -174,4 +177,5 @@ def _private_ports(facts: PortFacts, version: int) -> set[int]:
         closed = [set(by_address[ip]) for ip in by_address if version_of(ip) == version]
         if closed:
             return set.intersection(*closed)
-    return set(next(iter(facts.closed.values()), ()))
+    # The node has no IPv6, so its main address decides.
+    return set(next(iter(facts.closed.values()), ())) - set(facts.only_ipv4)

@@ -56,8 +56,10 @@ _ROUTER = {4: "169.254.0.1", 6: "fe80::1"}
 _LINK = "address 02:00:00:00:00:01 arp off up"
 """Both ends have one MAC address, so they need no neighbor discovery, which rules could block."""
 
-_IGNORED_TABLES = ("f2b-", "crowdsec", "mailha_hold_")
-"""These tables close no port: lists of bans, which can be very large, and a switchover's hold."""
+_IGNORED_TABLES = ("f2b-", "crowdsec", "mailha_hold_", "mailha_docker")
+"""These tables close no port for good: lists of bans, which can be very large, a switchover's hold,
+and the guard of Docker's proxy, which moves with the site.
+"""
 
 
 class Rules(NamedTuple):
