@@ -17,6 +17,7 @@ from whole_sites import check, sh, site, words
 pytestmark = pytest.mark.weekly
 
 LMTP = 2424
+SERVERS = "pgrep --oldest -x master; pgrep --oldest -x dovecot"
 
 PRIVATE_PORT = f"""
 printf 'service lmtp {{\\n inet_listener lmtp {{\\n  port = {LMTP}\\n }}\\n}}\\n' \\
@@ -65,12 +66,12 @@ def test_port_is_closed_at_each_address_after_a_switchover(lab):
     "loss", [OLD_TABLE, "rm /etc/mailha/closed-ports; nft flush ruleset"], ids=["old", "no list"]
 )
 def test_open_port_is_reported_and_closed_without_a_restart(lab, loss):
-    servers = sh(lab, "bob", "pgrep -x 'master|dovecot'")
+    servers = sh(lab, "bob", SERVERS)
     sh(lab, "bob", loss)
     assert lab.plan.address("bob") in open_addresses(lab)
     wait_for("the finding", lambda: f"port {LMTP}" in words(check(lab, "alice")))
     assert set_up_unattended(lab).returncode == 0
-    assert open_addresses(lab) == [] and sh(lab, "bob", "pgrep -x 'master|dovecot'") == servers
+    assert open_addresses(lab) == [] and sh(lab, "bob", SERVERS) == servers
 
 
 def test_table_is_there_after_a_boot_and_a_restart_of_nftables(lab):
