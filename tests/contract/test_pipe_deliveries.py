@@ -356,3 +356,15 @@ def test_only_lda_without_a_lookup_delivers_without_dovecot(machines, mta):
     assert not settings.delivers_without_dovecot(host.node)
     host.sh("sed -i 's/ -d anna/ -f bert/' /etc/postfix/master.cf /etc/exim4/exim4.conf || :")
     assert settings.delivers_without_dovecot(host.node)
+
+
+@pytest.mark.parametrize("mta", ["postfix"])
+def test_forward_file_with_kopano_dagent_is_found(machines, mta):
+    host, row = machines.alice, programs.POSTFIX_TO_KOPANO
+    host.sh("cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf; : >/etc/postfix/main.cf")
+    host.sh("useradd -m anna; useradd -m bert; mkfifo /home/bert/.forward")
+    assert run_row(host, row.inspect).startswith("postfix-dagent-forward ")
+    host.write("/home/anna/.forward", '"|/usr/sbin/kopano-dagent anna"\n')
+    assert run_row(host, row.inspect).startswith("postfix-dagent ")
+    assert run_row(host, row.configure) == run_row(host, row.inspect) == ""
+    assert "kopano" in host.sh("postconf -h local_delivery_status_filter")
