@@ -183,12 +183,13 @@ def test_commands_of_the_manual_succeed_while_files_change(lab, node, traffic, b
 def test_backup_that_all_users_could_read_is_refused(lab, node):
     lab.copy_in(node, "/root/printing", b'#!/bin/sh\ntar -c "$@" | gzip\n', 0o700)
     for command in ("tar -cf - >$file", "tar -cf - | gzip | tee $file", "/root/printing >>$file"):
-        script = f"umask 022; file=/var/tmp/mail; (mailha backup -- {command}) 2>&1 >/dev/null; :"
+        script = f"file=/var/tmp/mail; (umask 022; mailha backup -- {command}) 2>&1 >/dev/null || :"
         refusal = sh(lab, node, f"rm -f /var/tmp/mail; {script}")
         assert "all users can read the target /var/tmp/mail," in refusal
         assert not sh(lab, node, "tar -tf /var/tmp/mail || true")
         assert "[backup-failed]" in task(lab, node, "status").stdout
-        sh(lab, node, refusal.split("'")[1] + f"; : >/var/tmp/mail; {script}")
+        remedy = re.search(r"run '(.*?)'", refusal)[1]
+        sh(lab, node, f"{remedy}; : >/var/tmp/mail; {script}")
         sh(lab, node, "tar -xOf /var/tmp/mail etc/dovecot/users; rm /var/tmp/mail")
 
 
