@@ -27,6 +27,8 @@ LINKS = ("lan", "interconnect", "management")
 
 MANUAL = "mailha-drbd.8"
 
+BOOT = "cat /proc/sys/kernel/random/boot_id"
+
 DECISIONS = "journalctl --boot -t mailha-drbd"
 
 # A stand-in for a firewall that logs 200 packets a second, at the same level as DRBD.
@@ -176,11 +178,11 @@ def test_all_links_return_at_once(lab, traffic, node, standby):
 @pytest.mark.weekly
 def test_standby_reaches_the_bmc_before_the_active_node(lab, traffic, node, standby):
     cut_off(lab, traffic, node, standby)
-    refusals = query(lab, standby, DECISIONS).count("may be older")
+    boot = sh(lab, node, BOOT)
     lab.heal(standby, "management")
     wait_for(
-        "the refusal",
-        lambda: query(lab, standby, DECISIONS).count("may be older") > refusals,
+        "the fencing of the active node",
+        lambda: query(lab, node, BOOT).strip() not in ("", boot),
         timeout=LONG_TIMEOUT,
     )
     reconnect(lab, standby)
