@@ -154,5 +154,7 @@ def find(machine: Machine, row: SyncSwitches, files: Sequence[str] = ()) -> list
 def require_none(machine: Machine, units: Collection[str]) -> None:
     """Raise errors.Failed if the program of one of these units has such a setting."""
     for row in used_by(units):
-        for setting, damage, remedy in find(machine, row):
+        dangers = find(machine, row)
+        if dangers:
+            setting, damage, remedy = dangers[0]
             raise errors.Failed(f"{setting}: {damage}", remedy=remedy)
