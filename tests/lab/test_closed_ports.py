@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from bare_machines import ADDRESS, set_up_unattended
-from journeys import healthy, reboot, repeat_until_success
+from journeys import healthy, repeat_until_success
 from mailserver.sites import FOR_MANAGED_SHOP, INSTALL, SHOP
 from waiting import wait_for
 from whole_sites import check, sh, site, words
@@ -76,8 +76,9 @@ def test_open_port_is_reported_and_closed_without_a_restart(lab, loss):
 
 def test_table_is_there_after_a_boot_and_a_restart_of_nftables(lab):
     repeat_until_success(lab, "bob", "switchover", "--yes")
-    reboot(lab, "bob")
-    sh(lab, "bob", "systemctl is-system-running --wait || :")
+    lab.shutdown("bob")
+    lab.poweron("bob")
+    lab.wait_online()
     for command in ("is-active mailha-closed-ports", "restart nftables", "reload nftables"):
         sh(lab, "bob", f"systemctl {command}")
         wait_for("the table", lambda: str(LMTP) in sh(lab, "bob", "nft list ruleset"))
