@@ -12,11 +12,9 @@ from mailha.cluster.cib import all_resources, is_zero, property_values
 from mailha.cluster.device_parameters import TARGETS, fence_resources, unknown_error, unknown_names
 from mailha.cluster.devices import (devices, hosts_of_map, shared_addresses, unknown_node_warnings,
                                     unknown_target_warnings)
-from mailha.cluster.fence_agents import BMC_DEVICE
+from mailha.cluster.fence_agents import BMC_DEVICE, DELAYS
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
-
-_DELAY_PARAMETERS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
@@ -163,7 +161,7 @@ def _fence_race(situation: Situation) -> Iterator[Finding]:
     delays = property_values(situation.cib, "priority-fencing-delay")
     for resource in all_resources(situation.cib.on("")):
         if resource.identifier in configured:
-            delays = delays.union(*map(resource.values, _DELAY_PARAMETERS))
+            delays = delays.union(*map(resource.values, DELAYS))
     if any(value and not is_zero(value) for value in delays):
         return
     yield Finding(

@@ -190,14 +190,13 @@ def no_cluster(machine: Machine, node: str) -> Finding:
         return Finding(catalog.NO_CLUSTER, CRITICAL,
                        f"Pacemaker has stopped on {node}, because the other node has a newer one",
                        "This node cannot join the cluster.", REJOIN_REMEDY, node)
+    task = "spare" if machine.files.exists(spare.STATE_DIRECTORY) else "restore"
     if machine.files.exists(ISOLATED):
-        task = "spare" if machine.files.exists(spare.STATE_DIRECTORY) else "restore"
         return Finding(catalog.NO_CLUSTER, CRITICAL,
                        f"{node} has no cluster, and 'mailha restore' has isolated its site",
                        "The site answers only at 127.0.0.1, sends nothing, and runs no job.",
                        f"if both nodes are lost for good: mailha {task} --pair-is-gone", node)
     if machine.files.exists(UNREPAIRED):
-        task = "spare" if machine.files.exists(spare.STATE_DIRECTORY) else "restore"
         return Finding(catalog.NO_CLUSTER, CRITICAL,
                        f"{node} has no cluster, and the jobs wait until its folders are repaired",
                        "No cron job or timer of the site runs, because a purge could delete mail.",

@@ -60,6 +60,9 @@ class FencingMethod(NamedTuple):
 PLUG = ("plug", "port")
 """The new and the old name of the parameter that passes the target machine to an agent."""
 
+DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
+"""The parameters that make a device wait before it acts."""
+
 _TABLE = (
     (FencingMethod(BMC_DEVICE, one_node=True), "fence_ipmi"),
     (FencingMethod(BMC_DEVICE, chosen_by=("systems_uri",), one_node=True), "fence_bmc_redfish"),

@@ -11,10 +11,7 @@ from mailha.agent.values import Invalid, Seconds
 from mailha.cluster import boot, devices, watchdog
 from mailha.cluster.cib import Cib, CibNode, Resource, all_resources, property_values
 from mailha.cluster.devices import Device
-from mailha.cluster.fence_agents import WATCHDOG
-
-DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
-"""The parameters that make a device wait before it acts."""
+from mailha.cluster.fence_agents import DELAYS, WATCHDOG
 
 TIMEOUTS = ("pcmk_reboot_timeout", "pcmk_off_timeout")
 """Pacemaker uses the second in a level with several devices, or if the agent cannot reboot."""

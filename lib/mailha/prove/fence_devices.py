@@ -8,7 +8,7 @@ from typing import Iterator
 
 from mailha.cluster.cib import is_zero, property_values
 from mailha.cluster.devices import shared_addresses
-from mailha.cluster.fence_agents import BMC_DEVICE, MANAGER, STORAGE
+from mailha.cluster.fence_agents import BMC_DEVICE, DELAYS, MANAGER, STORAGE
 from mailha.common.errors import join_names
 from mailha.prove import fencing
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
@@ -16,8 +16,6 @@ from mailha.prove.verdict import DATA, MINORITY, MUTUAL, NO_DEVICE, SERVICE, WRO
 
 _SECONDS_PER_UNIT = {"": 1, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "hr": 3600}
 """The length of each duration unit in seconds. Smaller units count as zero."""
-
-_DELAY_PARAMETERS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
 def check(configuration: ProvedConfiguration) -> Iterator[Hazard]:
@@ -169,7 +167,7 @@ def _devices_for(configuration: ProvedConfiguration, target: str) -> list[Simula
 
 def _delay(device: SimulatedResource, node: str) -> str:
     """Return how long a device waits before it fences a node, or "max" if the delay is random."""
-    delays = {name: device.parameters.get(name, "0") for name in _DELAY_PARAMETERS}
+    delays = {name: device.parameters.get(name, "0") for name in DELAYS}
     if any(delays[name].rstrip("smin") not in ("", "0")
            for name in ("pcmk_delay_max", "race_delay")):
         return "max"

@@ -221,7 +221,7 @@ def close(pair: Pair, node: Node, model: Node, allowed: Clients) -> str:
     listed.pop(EVERY_PORT, None)
     if not allowed and not listed:
         return ""
-    _require_nft(node)
+    require_nft(node, f"{node.name} needs nft to close ports, but its installation has failed")
     added = dict(allowed)
     has_inner_clients = EVERY_INTERFACE in before.splitlines()
     if listed and not has_inner_clients:
@@ -236,13 +236,14 @@ def close(pair: Pair, node: Node, model: Node, allowed: Clients) -> str:
     return f"{node.name} closes {ports} at all its addresses: see {FILE} there"
 
 
-def _require_nft(node: Node) -> None:
+def require_nft(node: Node, problem: str) -> None:
+    """Install nft if it is missing. Raises errors.Failed, which begins with `problem`."""
     try:
         if not node.has_program("nft"):
             node.call(packages.install_named, names=["nftables"], timeout=packages.TIMEOUT)
     except CommandFailed as error:
         raise errors.Failed(
-            f"{node.name} needs nft to close ports, but its installation has failed {error.reason}",
+            f"{problem} {error.reason}",
             remedy=install_hint(node, "nftables"),
         ) from None
 

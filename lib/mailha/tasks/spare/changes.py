@@ -9,7 +9,7 @@ from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node.commands import ChildResult, describe_exit
-from mailha.products.dumps.sqlite import SIDE_FILES as SIDE_FILES
+from mailha.products.dumps.sqlite import SIDE_FILES
 from mailha.sync.selection import ancestors
 
 ANY_FILE = "+! */"

@@ -26,9 +26,10 @@ from typing import Callable, NamedTuple
 
 from mailha.node.machine import Machine
 from mailha.products.counters import opened
+from mailha.products.dumps.sqlite import SIDE_FILES
 from mailha.sync import safe_paths
 from mailha.tasks.spare import snapshot
-from mailha.tasks.spare.changes import SIDE_FILES, Changes
+from mailha.tasks.spare.changes import Changes
 from mailha.tasks.spare.snapshot import CLOCK_TICK, Snapshot
 
 COMMON_ROUNDS = 6

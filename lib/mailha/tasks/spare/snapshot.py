@@ -21,10 +21,10 @@ from typing import Callable, Iterable, Iterator, Sequence
 from mailha.node.machine import Machine
 from mailha.products.counters import opened
 from mailha.products.database_servers import is_database
+from mailha.products.dumps.sqlite import SIDE_FILES
 from mailha.site.places import is_within
 from mailha.sync import safe_paths
 from mailha.sync.selection import ancestors
-from mailha.tasks.spare.changes import SIDE_FILES
 
 PATIENCE = 10.0
 """Seconds in which a directory must hold still once."""

@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from mailha.common import errors
 from mailha.pair.node import CommandFailed, Node
-from mailha.pair.software import install_hint
 from mailha.services.contents import Contents
 from mailha.site import observation
 from mailha.site.docker import engine
 from mailha.site.model import Pair
-from mailha.steps import packages
-from mailha.steps.private_ports import MACHINE_PORTS
+from mailha.steps.private_ports import MACHINE_PORTS, require_nft
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup.steps.baseline import RehearsalResults
 
@@ -41,14 +39,7 @@ class PrepareLockout(Uncommitted):
     def apply(self) -> None:
         """Install nft if it is missing. Its service is not started: it would flush all rules."""
         node = self.node
-        try:
-            if not node.has_program("nft"):
-                node.call(packages.install_named, names=["nftables"], timeout=packages.TIMEOUT)
-        except CommandFailed as error:
-            raise errors.Failed(
-                f"the rehearsal needs nft, whose installation has failed {error.reason}",
-                remedy=install_hint(node, "nftables"),
-            ) from None
+        require_nft(node, "the rehearsal needs nft, whose installation has failed")
         try:
             table = _table(self.site.contents, self._findings)
             node.run(["nft", "--check", "-f", "-"], stdin=table)
