@@ -79,7 +79,9 @@ def test_numbers_that_cannot_be_raised_are_reported(bluemind):
         "save; ! exchange-data pair '. /root/functions; stop' 2>&1"
     )
     bluemind.sh("start; runuser -u postgres dropdb bj-data; save")
-    assert "warning: cannot raise BlueMind's counters" in bluemind.restore("pair")
+    assert "--ignore counters" in bluemind.sh("! exchange-data pair '. /root/functions; stop' 2>&1")
+    bluemind.sh("start")
+    assert "cannot raise BlueMind's counters" in bluemind.restore("pair", ignored="counters")
 
 
 def test_services_of_a_disabled_target_start_at_boot(checkout_layer):

@@ -273,14 +273,74 @@ def test_busy_folder_with_a_rotated_log_continues(dovecot):
     assert dovecot.sh("complaints; save") == ""
 
 
-def test_damaged_index_is_named_and_the_manual_gives_a_new_uidvalidity(dovecot):
+# What a power cut or a live backup does to the log of a folder that also has an index.
+DAMAGES = (
+    "truncate -s -6 $log",
+    "truncate -s +4096 $log",
+    ": >$log",
+    "rm $log",
+)
+
+OTHER_FORMATS = [
+    pytest.param(driver, marks=pytest.mark.weekly) for driver in ("maildir", "sdbox", "mdbox")
+]
+
+
+@pytest.mark.parametrize("driver", ["mbox", *OTHER_FORMATS])
+def test_takeover_with_a_torn_log_uses_no_uid_again(dovecot, driver):
+    start_dovecot(dovecot, driver)
+    dovecot.sh("""printf 'mail_index_log_rotate_max_size = 4k\\n' >>/etc/dovecot/dovecot.conf
+        doveadm reload""")
+    mirrored = add(dovecot, *map(str, range(60)))
+    dovecot.sh("cp -a /mail /copy")
+    known = add(dovecot, "lost", "also-lost")
+    for damage in DAMAGES:
+        script = f"""stop; find /mail -mindepth 1 -delete; cp -a /copy/. /mail
+            log=$(find /mail -name dovecot.index.log); test -f ${{log%.log}}; {damage}
+            exchange-data takeover dovecot /mail; start"""
+        assert dovecot.sh(script) == "", damage
+        add(dovecot)
+        now = add(dovecot, "new")
+        assert now["uids"].keys() == {*mirrored["uids"], "new"}, damage
+        assert now["UIDVALIDITY"] == known["UIDVALIDITY"], damage
+        assert now["uids"]["new"] > MIN_UID_GAP and now["uidls"][-1] not in known["uidls"], damage
+        assert set(now["uids"].values()).isdisjoint([61, 62]), damage
+        assert now["HIGHESTMODSEQ"] > known["HIGHESTMODSEQ"], damage
+        if driver == "maildir":
+            assert now["uidls"][:-1] == mirrored["uidls"], damage
+
+
+@pytest.mark.weekly
+@pytest.mark.parametrize(
+    "store, index, repair",
+    [
+        ("sdbox", "dovecot.index.log", "doveadm force-resync -u anna INBOX"),
+        ("mdbox", "dovecot.index.log", "doveadm force-resync -u anna INBOX"),
+        ("cyrus", "cyrus.index", "runuser -u cyrus /usr/lib/cyrus/bin/reconstruct user/anna"),
+    ],
+    indirect=["store"],
+)
+def test_folder_that_has_lost_its_index_gets_a_new_uidvalidity(store, index, repair):
+    add(store, "saved")
+    store.sh(f"save; find /backup/mail -name {index} -exec shred -n 0 -z -s 100 {{}} +")
+    known = add(store, "lost")
+    wait_for_later_uidvalidity(store, known)
+    assert "warning" not in store.restore("pair")
+    store.sh(f"{repair} || {repair}")
+    now = add(store, "new")
+    assert now["UIDVALIDITY"] > known["UIDVALIDITY"] and now["uids"].keys() == {"saved", "new"}
+    assert now["uidls"][-1] not in known["uidls"]
+
+
+def test_mbox_without_a_usable_index_is_refused_and_the_manual_renumbers_it(dovecot):
     """Dovecot itself keeps the UIDVALIDITY of an mbox whose index it rebuilds."""
     start_dovecot(dovecot, "mbox")
     add(dovecot, "saved")
     add(dovecot, "saved", folder="Other")
     dovecot.sh("save; seq 999 >/backup/mail/anna/mail/.imap/Other/dovecot.index.log")
     known = add(dovecot, "lost", folder="Other")
-    assert "/Other is damaged" in dovecot.restore("pair")
+    assert "--ignore counters" in dovecot.sh("! exchange-data pair false 2>&1")
+    assert "/Other is damaged" in dovecot.restore("pair", ignored="counters")
     assert add(dovecot, folder="Other")["UIDVALIDITY"] == known["UIDVALIDITY"]
     wait_for_later_uidvalidity(dovecot, known)
     dovecot.sh(documented("uid-validity").replace("anna@example.org", "anna"))

@@ -24,6 +24,7 @@ from mailha.site.backup.layout import DIRECTORY
 from mailha.steps import runner
 from mailha.steps import sudo_rules
 from mailha.tasks import description
+from mailha.products.kopano.counters import KopanoCounters
 from mailha.tasks.restore import counters, extracted, places, queues
 from mailha.tasks.restore.extracted import UNDONE, WORK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, EarlierSite, Restore, RestoreRecord
@@ -188,9 +189,9 @@ def test_version_is_checked_after_the_package_has_given_the_record_to_mysql(save
 class Exchange(Restore):
     """The steps for /mail, whose source is DISK/mail. The power fails after `moves` renames."""
 
-    def __init__(self, saved, disk, moves=-1):
+    def __init__(self, saved, disk, moves=-1, ignored=()):
         super().__init__(Machine())
-        self.saved, self.mail = ExtractedBackup(str(saved)), disk / "mail"
+        self.saved, self.mail = ExtractedBackup(str(saved), ignored), disk / "mail"
         self.lines = []
         self.aside = disk / ".before-restore-today/mail"
         fill(self.mail, {**PRESENT, **KEPT})
@@ -399,7 +400,7 @@ def log_with(kind, size, count):
 def test_log_of_a_user_does_not_stall_the_restore(saved, tmp_path, kind, size, count):
     (saved / "mail/anna/dovecot.index.log").write_bytes(log_with(kind, size, count))
     fill(saved / "mail", {"bert/dovecot-uidlist": UIDLIST})
-    exchange, start = Exchange(saved, tmp_path / "disk"), time.process_time()
+    exchange, start = Exchange(saved, tmp_path / "disk", ignored=["counters"]), time.process_time()
     planned = "".join(counters.plan(exchange, exchange.saved))
     assert time.process_time() - start < 5 and ("/mail/anna is damaged" in planned) == (count > 1)
 
@@ -412,22 +413,28 @@ def test_files_of_a_user_do_not_fill_the_disk(saved, tmp_path):
     for number in range(10, 30):
         (mail / f"bert/{number}").mkdir()
         os.link(mail / "bert" / name, mail / f"bert/{number}" / name)
-    exchange = Exchange(saved, tmp_path / "disk")
+    exchange = Exchange(saved, tmp_path / "refused")
+    with pytest.raises(errors.Failed, match="/mail/bert.*--ignore counters"):
+        exchange.finishes(stop=pytest.fail)
+    exchange = Exchange(saved, tmp_path / "disk", ignored=["counters"])
     assert exchange.finishes() and next_uids(exchange) == {"anna": 2, "bert": 2}
     assert all(word in "".join(exchange.lines) for word in ("/anna", "/bert", "(too deep)"))
 
 
 @pytest.mark.parametrize("name", ["dovecot-uidlist", "dovecot.index.log", "cyrus.index"])
-def test_odd_file_of_a_user_is_named_and_does_not_stop_the_restore(saved, tmp_path, name):
+def test_odd_file_of_a_user_needs_consent_and_is_not_followed(saved, tmp_path, name):
     foreign = tmp_path / "foreign"
     foreign.write_text(UIDLIST)
-    fill(saved / "mail", {f"\x1b/{name}": "3 V1 N99999999999\n" * 20, f"empty/{name}": ""})
+    (saved / "mail/\x1b").mkdir()
+    (saved / "mail/\x1b" / name).symlink_to("missing")
     fill(saved / "mail", {"healthy/dovecot-uidlist": UIDLIST})
     (saved / "mail/anna" / name).symlink_to(foreign)
     os.mkfifo(saved / "mail/bert" / name)
-    exchange = Exchange(saved, tmp_path / "disk")
+    exchange = Exchange(saved, tmp_path / "disk", ignored=["counters"])
+    with pytest.raises(errors.Failed, match="is damaged.*--ignore counters"):
+        list(counters.plan(exchange, ExtractedBackup(str(saved))))
     _, warning = counters.plan(exchange, exchange.saved)
-    assert r"/mail/\x1b, /mail/anna, /mail/bert and /mail/empty is damaged" in warning
+    assert r"/mail/\x1b, /mail/anna and /mail/bert is damaged" in warning
     assert exchange.finishes() and foreign.read_text() == UIDLIST
 
 
@@ -436,7 +443,10 @@ def test_odd_file_of_a_user_is_named_and_does_not_stop_the_restore(saved, tmp_pa
     [
         ("dovecot", {"anna/courierimapuiddb": "1 7 2\n"}, "finds no folder of Dovecot or Cyrus"),
         ("dovecot", {"anna/inbox": "From a\nX-IMAPbase: 7 1\n\n"}, "finds no folder of Dovecot"),
-        ("dovecot", {"anna/dovecot.index.log": "a later format"}, "finds no folder of Dovecot"),
+        ("dovecot", {"anna/dovecot.index.log": "a later format"}, "/mail/anna is damaged"),
+        ("dovecot", {"anna/dovecot-uidlist": "3 V1 N99999999999\n"}, "/mail/anna is damaged"),
+        ("dovecot", {"anna/dovecot-uidlist": UIDLIST, "bert/dovecot-uidlist": ""}, "/mail/bert is"),
+        ("bluemind", {"anna/dovecot-uidlist": UIDLIST}, "BlueMind's database is not in the backup"),
         ("bluemind", {}, "BlueMind's database is not in the backup"),
         ("kopano", {}, "Kopano's database is not in the backup"),
     ],
@@ -450,8 +460,27 @@ def test_store_whose_counters_stay_behind_is_refused(saved, tmp_path, agent, fil
         list(counters.plan(exchange, exchange.saved))
     accepted = ExtractedBackup(str(saved), ["counters"])
     assert problem in "".join(counters.plan(exchange, accepted))
-    exchange.record.earlier = EarlierSite()  # a spare must be able to take over
-    assert problem in "".join(counters.plan(exchange, exchange.saved))
+    exchange.record.earlier = EarlierSite()  # a spare learns it from its restore test
+    with pytest.raises(errors.Failed, match="--ignore counters"):
+        list(counters.plan(exchange, exchange.saved))
+
+
+@pytest.mark.parametrize("ignored", [[], ["counters"], ["mariadb"]])
+def test_server_without_the_database_of_the_mail_needs_consent(
+    saved, tmp_path, monkeypatch, ignored
+):
+    def raise_all(*arguments):
+        raise errors.Failed("because ERROR 1049 (42000) at line 1: Unknown database 'kopano'")
+
+    fill(saved, {description.CIB[1:]: CIB.replace("dovecot", "kopano")})
+    monkeypatch.setattr(KopanoCounters, "raise_all", raise_all)
+    exchange = Exchange(saved, tmp_path / "disk", ignored=ignored)
+    [step] = counters.steps(exchange, exchange.saved)
+    if ignored:
+        assert "cannot raise Kopano's counters" in step.apply()
+    else:
+        with pytest.raises(errors.Failed, match="Unknown database.*--ignore counters"):
+            step.apply()
 
 
 def test_site_whose_mail_has_no_numbers_yet_is_not_refused(saved, tmp_path):
@@ -462,17 +491,20 @@ def test_site_whose_mail_has_no_numbers_yet_is_not_refused(saved, tmp_path):
 
 
 @pytest.mark.parametrize("number, warns", [(errno.EIO, True), (errno.ENAMETOOLONG, False)])
-def test_directory_that_cannot_be_listed_is_named(saved, tmp_path, monkeypatch, number, warns):
+def test_directory_that_cannot_be_listed_needs_consent(saved, tmp_path, monkeypatch, number, warns):
     def scandir(path, real=os.scandir):
         if str(path).endswith("/anna"):
             raise OSError(number, os.strerror(number))
         return real(path)
 
     fill(saved / "mail", {"anna/dovecot-uidlist": UIDLIST, "bert/dovecot-uidlist": UIDLIST})
-    exchange = Exchange(saved, tmp_path / "disk")
+    exchange = Exchange(saved, tmp_path / "disk", ignored=["counters"] if warns else [])
     fill(exchange.mail, {"anna/dovecot-uidlist": UIDLIST, "bert/dovecot-uidlist": UIDLIST})
     exchange.aside.mkdir(parents=True)
     monkeypatch.setattr(os, "scandir", scandir)
+    for action in (counters.plan, counters._raise_folders) if warns else ():
+        with pytest.raises(errors.Failed, match="cannot list /mail/anna.*--ignore counters"):
+            list(action(exchange, ExtractedBackup(str(saved))))
     planned = "".join(counters.plan(exchange, exchange.saved))
     for warning in planned, counters._raise_folders(exchange, exchange.saved):
         assert ("/mail/anna (Input/output error)" in warning) if warns else "warning" not in warning

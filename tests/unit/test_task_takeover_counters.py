@@ -22,6 +22,7 @@ from test_task_takeover import (
 )
 
 from mailha.check.outages import TAKEOVER_HOLD
+from mailha.common import errors
 from mailha.console import questions
 from mailha.products.counters import uid_gap
 from mailha.steps import counters, databases
@@ -172,13 +173,31 @@ def test_failure_keeps_the_mail_stopped_and_names_two_remedies(monkeypatch, reme
         assert set(pair.started) == {NEXT_UID}
 
 
-def test_damaged_folder_is_named_and_costs_only_itself():
+@pytest.mark.parametrize(
+    "file, problem",
+    [(".Junk/dovecot-uidlist", ".Junk is damaged"), ("a/" * 110 + "file", "(too deep)")],
+    ids=["damaged", "unlisted"],
+)
+def test_folder_that_cannot_be_raised_keeps_the_mail_stopped_until_the_remedy(file, problem):
     pair, aside = watched(with_dead_power_supply()), "/var/lib/mailha-disk-2/.before-restore-1"
-    pair.bob.write(f"{FOLDER}/.Junk/dovecot-uidlist", "\0")
+    pair.bob.write(f"{FOLDER}/{file}", "\0")
     pair.bob.write(f"{aside}/dovecot-uidlist", "3 V7 N1\n")
-    result = take_over(pair)
-    assert f"{FOLDER}/.Junk is damaged" in result.out and serves_with_a_gap(pair)
+    error = " ".join(take_over(pair).err.split())
+    assert "the mail stays stopped" in error and problem in error
+    assert is_held(pair) and not pair.started
+    result = pair.run(re.search("'mailha (takeover .*?)'", error)[1] + " --yes", on="bob")
+    assert result.code == 0 and problem in " ".join(result.out.split()) and serves_with_a_gap(pair)
     assert next_uid(pair.bob, f"{aside}/dovecot-uidlist") == 1
+
+
+def test_takeover_that_cannot_hold_the_mail_server_needs_consent(monkeypatch):
+    pair = watched(with_dead_power_supply())
+    monkeypatch.setattr(hold, "services_to_hold", lambda cib, copies: [])
+    error = " ".join(take_over(pair).err.split())
+    assert "does not mount the disks before" in error and "--ignore counters" in error
+    assert not pair.started and not is_held(pair)
+    assert pair.run(f"{TAKEOVER} --ignore counters", on="bob", stdin="alice\n").code == 0
+    assert set(pair.started) == {NEXT_UID}
 
 
 def test_folder_with_many_messages_is_raised_without_being_listed(monkeypatch):
@@ -187,10 +206,31 @@ def test_folder_with_many_messages_is_raised_without_being_listed(monkeypatch):
     assert take_over(pair).code == 0 and serves_with_a_gap(pair)
 
 
-def test_unknown_mail_store_gets_a_warning():
+def test_site_without_mail_needs_no_consent():
+    result = take_over(with_dead_power_supply())
+    assert result.code == 0 and "warning" not in result.out
+
+
+@pytest.mark.parametrize("has_agent", [False, True])
+def test_unknown_mail_store_needs_consent(monkeypatch, has_agent):
     pair = with_dead_power_supply()
-    result = take_over(pair)
-    assert result.code == 0 and "finds no folder of Dovecot or Cyrus" in result.out
+    if has_agent:
+        pair.bob.write(f"{FOLDER}/inbox", "From a\nX-IMAPbase: 7 1\n\n")
+    else:
+        monkeypatch.setattr("mailha.tasks.takeover.counters.of_resource", lambda resource: None)
+    assert "finds no folder of Dovecot" in " ".join(take_over(pair).err.split()) and is_held(pair)
+    assert pair.run("takeover --yes --ignore counters", on="bob").code == 0 and not is_held(pair)
+
+
+def test_database_server_without_kopanos_database_needs_consent(monkeypatch):
+    def query(*arguments):
+        raise errors.Failed("because ERROR 1049 (42000) at line 1: Unknown database 'kopano'")
+
+    pair = without_alice(serving_pair("kopano", mirror=NAME))
+    pair.bob.write("/etc/kopano/server.cfg", "")
+    monkeypatch.setattr(databases, "query", query)
+    assert "Unknown database" in " ".join(take_over(pair).err.split()) and is_held(pair)
+    assert pair.run("takeover --yes --ignore counters", on="bob").code == 0 and not is_held(pair)
 
 
 def test_kopano_waits_while_its_database_is_running(monkeypatch):

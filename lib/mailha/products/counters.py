@@ -41,28 +41,33 @@ MIN_UID_GAP, BUSY_GAP = 10_000, 200_000
 class FolderCounters(NamedTuple):
     """The counters of one IMAP folder.
 
-    validity: its UIDVALIDITY; 0 if it has none yet.
+    validity: its UIDVALIDITY; 0 if the server will give it a new one.
     modseq: at least its HIGHESTMODSEQ, which counts the changes; 0 if the file has none.
+    is_torn: True if the file has lost its latest changes, so that a client may know higher values.
+        It is repaired when these counters are written.
     """
 
     validity: int
     next_uid: int
     modseq: int = 0
+    is_torn: bool = False
 
 
 class CounterFile(NamedTuple):
     """A kind of file that has the counters of a folder.
 
     Both functions take the path of the file, and the server must be stopped. They raise OSError,
-    and ValueError if the file is damaged or has an unknown format.
+    and ValueError if the file is damaged beyond repair, or has an unknown format.
 
     is_of_folder: False for a file that all folders of a user share.
+    companion: the name of a file from which this one is made again if it is missing.
     """
 
     name: str
     read: Callable[[str], FolderCounters]
     write: Callable[[str, FolderCounters], None]
     is_of_folder: bool = True
+    companion: str = ""
 
 
 SqlRunner = Callable[[str], str]
@@ -138,15 +143,16 @@ def continued(
     present: the counters before the restore, if they are known.
     age: that of the backup, for a gap in case they do not tell the last UID.
     """
-    if present == restored or not restored.validity:
+    if not restored.validity or (present == restored and not restored.is_torn):
         return restored
+    known = restored
     if present and present.validity == restored.validity and present.next_uid >= restored.next_uid:
-        # A client that sees the modseq of its last visit would not look for changes.
-        return present._replace(modseq=max(present.modseq, restored.modseq) + 1)
-    distance = uid_gap(age) + min(restored.next_uid, BUSY_GAP)
-    return FolderCounters(
-        restored.validity, skip(restored.next_uid, distance), restored.modseq + gap(age)
-    )
+        known = present._replace(modseq=max(present.modseq, restored.modseq))
+        if not present.is_torn:
+            # A client that sees the modseq of its last visit would not look for changes.
+            return known._replace(modseq=known.modseq + 1)
+    distance = uid_gap(age) + min(known.next_uid, BUSY_GAP)
+    return FolderCounters(known.validity, skip(known.next_uid, distance), known.modseq + gap(age))
 
 
 @contextlib.contextmanager

@@ -16,17 +16,24 @@ import errno
 import os
 import stat
 from dataclasses import dataclass
-from typing import Callable, Iterable, Iterator, Sequence
+from typing import Callable, Collection, Iterable, Iterator, Sequence
 
 from mailha.cluster.cib import Resource
 from mailha.common import errors
 from mailha.products.catalog import MAIL_SERVERS
-from mailha.products.counters import MANUAL, CounterFile, DatabaseCounters, FolderCounters
+from mailha.products.counters import MANUAL, CounterFile, DatabaseCounters, FolderCounters, opened
 from mailha.sync import safe_paths
+
+NAME = "counters"
+"""The value of --ignore that accepts counters which cannot be raised."""
 
 FILES: dict[str, CounterFile] = {}
 for _product in MAIL_SERVERS:
     FILES.update({kind.name: kind for kind in _product.counter_files})
+
+_SIGNS = {name: name for name in FILES}
+"""For each name that a search looks for, the file of FILES that its directory then has or needs."""
+_SIGNS.update({kind.companion: kind.name for kind in FILES.values() if kind.companion})
 
 MAX_DEPTH = 100
 """Deeper directories are not searched, because each level costs time for each file below it."""
@@ -35,6 +42,10 @@ LARGE_DIRECTORY = 32 << 10
 """Above this size in bytes, it is faster to look up each name of FILES than to list a directory."""
 
 NO_FOLDERS = "mailha finds no folder of Dovecot or Cyrus whose UIDs it can raise"
+
+_OF_COURIER = ("courierimapuiddb", "courierpop3dsizelist")
+
+_OF_MAILDIR = {"cur", "new", "tmp"}
 
 
 @dataclass
@@ -90,8 +101,8 @@ class FolderTree:
             for name in names:
                 yield folder, name
 
-    def read_all(self, warnings: list[str]) -> Iterator[FoundFile]:
-        """Yield the readable files. Add warnings for the folders that have none."""
+    def read_all(self, problems: list[str]) -> Iterator[FoundFile]:
+        """Yield the readable files. Add problems for the folders that have none."""
         found, readable = set(), set()
         unlisted: list[str] = []
         for folder, name in self.find(unlisted):
@@ -101,7 +112,25 @@ class FolderTree:
                 found.add(self.path + folder)
                 if saved:
                     readable.add(self.path + folder)
-        warnings += skipped(found - readable, unlisted)
+        problems += skipped(found - readable, unlisted)
+
+    def has_other_uids(self) -> bool:
+        """Return True for a folder of Courier, or an mbox that an IMAP server has numbered."""
+        for directory, subdirectories, names in os.walk(self.top):
+            folder = directory.removeprefix(self.top)
+            searched = {name for name in subdirectories if not self.is_spared(f"{folder}/{name}")}
+            subdirectories[:] = searched - _OF_MAILDIR if folder.count("/") < MAX_DEPTH else []
+            for name in names:
+                if name in _OF_COURIER or _is_numbered_mbox(f"{directory}/{name}"):
+                    return True
+        return False
+
+
+def _is_numbered_mbox(path: str) -> bool:
+    with contextlib.suppress(OSError, ValueError), opened(path) as file:
+        if file.read(5) == b"From ":
+            return b"\nX-IMAP" in file.read(1 << 16).partition(b"\n\n")[0]
+    return False
 
 
 def _contents(directory: str) -> tuple[list[str], list[str]]:
@@ -109,14 +138,14 @@ def _contents(directory: str) -> tuple[list[str], list[str]]:
     status = os.stat(directory)
     # Each subdirectory adds a link. A file system that does not count them reports one link.
     if status.st_nlink == 2 and status.st_size > LARGE_DIRECTORY:
-        return [], [name for name in FILES if _has_file(directory, name)]
-    directories, names = [], []
+        return [], sorted({_SIGNS[name] for name in _SIGNS if _has_file(directory, name)})
+    directories, names = [], set()
     for entry in list(os.scandir(directory)):
         if entry.is_dir(follow_symlinks=False):
             directories.append(entry.name)
-        elif entry.name in FILES:
-            names.append(entry.name)
-    return directories, names
+        elif entry.name in _SIGNS:
+            names.add(_SIGNS[entry.name])
+    return directories, sorted(names)
 
 
 def _has_file(directory: str, name: str) -> bool:
@@ -146,12 +175,17 @@ def raise_file(top: str, file: FoundFile, wanted: FolderCounters) -> bool:
 
     Raises OSError.
     """
-    wanted = FolderCounters(*(max(values) for values in zip(wanted, file.raised)))
-    if wanted != file.raised:
-        with contextlib.suppress(ValueError), _safe_path(top, file.folder, file.name) as path:
-            FILES[file.name].write(path, wanted)
-            file.raised = wanted
-    return file.raised == wanted
+    wanted = file.raised._replace(
+        next_uid=max(wanted.next_uid, file.raised.next_uid),
+        modseq=max(wanted.modseq, file.raised.modseq),
+    )
+    if wanted == file.raised:
+        return True
+    with contextlib.suppress(ValueError), _safe_path(top, file.folder, file.name) as path:
+        FILES[file.name].write(path, wanted)
+        file.raised = wanted._replace(is_torn=False)
+        return True
+    return False
 
 
 def counters_in_database(resources: Sequence[Resource]) -> DatabaseCounters | None:
@@ -163,19 +197,25 @@ def counters_in_database(resources: Sequence[Resource]) -> DatabaseCounters | No
     return None
 
 
-def warning(problem: str) -> str:
-    """Return the warning for counters that are not raised."""
-    return (
-        f"warning: {problem}. New messages may get numbers that the mail programs already know, "
-        f"and these programs would miss them or show other messages; see {MANUAL}"
-    )
+class NotRaised(errors.Failed):
+    """Some counters cannot be raised, and the administrator has not accepted that."""
+
+
+def require_consent(problems: Sequence[str], ignored: Collection[str]) -> list[str]:
+    """Raise NotRaised unless --ignore accepts the problems. Return the lines that name them."""
+    if problems and NAME not in ignored:
+        raise NotRaised(
+            f"{'; '.join(problems)}. Mail programs could miss new messages, or show other ones",
+            remedy=f"continue with --ignore {NAME}, and then follow {MANUAL}",
+        )
+    return [f"warning: {problem}; follow {MANUAL}" for problem in problems]
 
 
 def skipped(damaged: Iterable[str], unlisted: Iterable[str] = ()) -> Iterator[str]:
-    """Yield the warnings for the folders whose counters stay as they are."""
+    """Yield the problems of the folders whose counters stay as they are."""
     if paths := sorted(damaged):
         names = errors.printable(errors.join_names(paths))
-        yield warning(f"the index in {names} is damaged or has an unknown format")
+        yield f"the index in {names} is damaged or has an unknown format"
     if paths := sorted(unlisted):
         names = errors.printable(errors.join_names(paths))
-        yield warning(f"cannot list {names}, so the UIDs of the folders there are not raised")
+        yield f"cannot list {names}, so the UIDs of the folders there are not raised"

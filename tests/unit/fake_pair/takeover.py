@@ -6,7 +6,7 @@ from __future__ import annotations
 from fake_pair import isolation
 from fake_pair.registry import replaces
 
-from mailha.tasks.takeover.counters import raise_folders
+from mailha.tasks.takeover.counters import has_other_uids, raise_folders
 
 
 @replaces("mailha.tasks.takeover.counters.raise_folders")
@@ -15,3 +15,9 @@ def raise_folders_below_root(machine, *arguments):
     isolation.current_pair().require_alive()
     with isolation.suspended():
         return raise_folders(machine, *arguments)
+
+
+@replaces("mailha.tasks.takeover.counters.has_other_uids")
+def has_other_uids_below_root(machine, *arguments):
+    with isolation.suspended():
+        return has_other_uids(machine, *arguments)

@@ -27,6 +27,9 @@ HEADER_SIZES = {12: 128, 13: 128, 14: 160, 15: 160, 16: 160, 17: 160, 18: 160, 1
 """The header size by minor version of the file (Cyrus 2.4 to 3.12). The last four bytes are a
 checksum. The fields used here have the same offset in all versions (imap/mailbox.h)."""
 
+_MAX_VERSION = 255
+"""A higher number is damage, and not the version of a later Cyrus."""
+
 _HEADER_START = struct.Struct(">8x4I")
 """Minor version, offset of the first record, record size, number of records."""
 
@@ -189,8 +192,18 @@ def _valid_header(descriptor: int) -> tuple[int, bytearray]:
     return counts.version, bytearray(os.pread(descriptor, HEADER_SIZES[counts.version], 0))
 
 
+def _has_lost_header(descriptor: int) -> bool:
+    """Return True if only reconstruct can open the mailbox, which gives it a new UIDVALIDITY."""
+    counts = count(descriptor)
+    if counts is None or counts.version > _MAX_VERSION:
+        return True
+    return counts.version in HEADER_SIZES and not _has_valid_header(descriptor, counts)
+
+
 def _read_counters(path: str) -> FolderCounters:
     with opened(path) as file:
+        if _has_lost_header(file.fileno()):
+            return FolderCounters(validity=0, next_uid=1)
         version, header = _valid_header(file.fileno())
     [validity] = struct.unpack_from(">I", header, _VALIDITY_OFFSET)
     [last_uid] = struct.unpack_from(">I", header, _LAST_UID_OFFSET)

@@ -12,7 +12,7 @@ import errno
 import functools
 import math
 import os
-from typing import Collection, Iterator, Sequence
+from typing import Iterator, Sequence
 
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
@@ -22,14 +22,14 @@ from mailha.site.places import is_within
 from mailha.steps.counters import (
     counters_in_database,
     FILES,
-    MAX_DEPTH,
+    NAME,
     NO_FOLDERS,
     FolderTree,
     FoundFile,
     raise_file,
     read,
+    require_consent,
     skipped,
-    warning,
 )
 from mailha.steps.databases import change, query
 from mailha.steps.step import Step
@@ -38,14 +38,7 @@ from mailha.tasks.restore import databases, directories
 from mailha.tasks.restore.extracted import OF_DISK, WORK, ExtractedBackup
 from mailha.tasks.restore.record import DataPlace, Restore
 
-NAME = "counters"
-"""The value of --ignore that accepts a whole store whose counters are not raised."""
-
 AFTER_UNDO = "the services may have run on the restored data, and --undo raises no counter"
-
-_OF_COURIER = ("courierimapuiddb", "courierpop3dsizelist")
-
-_OF_MAILDIR = {"cur", "new", "tmp"}
 
 REREAD_TIMEOUT = 60.0
 """After so many seconds of the stop, a folder that has changed gets a gap, and is not read."""
@@ -55,58 +48,23 @@ _TIMESTAMP_STEP = 1.0
 
 
 def plan(restore: Restore, saved: ExtractedBackup) -> Iterator[str]:
-    """Yield what the users must do, and the warnings. Refuse a store that cannot be raised."""
+    """Yield what the users must do. Refuse a backup with counters that cannot be raised."""
     yield counters.CLIENTS_NOTE
     in_database = _database_counters(saved)
-    if in_database and _servers(saved, in_database):
-        return
-    has_folders = False
-    warnings: list[str] = []
-    trees = [_tree(place, saved.directory + place.saved) for place in restore.record.places]
-    for tree in trees:
-        names = {file.name for file in tree.read_all(warnings)}
-        has_folders = has_folders or any(FILES[name].is_of_folder for name in names)
-    problem = ""
-    if in_database:
-        problem = f"{in_database.product}'s database is not in the backup"
-        problem += ", so its counters are not raised"
-        has_folders = has_folders and in_database.has_folder_files
-    elif not has_folders and (warnings or any(map(_has_other_uids, trees))):
-        problem = NO_FOLDERS
-    if problem:
-        is_spare = restore.record.earlier is not None  # its takeover must not wait for an option
-        if not has_folders and not is_spare:
-            require_consent(problem, saved.ignored)
-        yield warning(problem)
-    yield from warnings
-
-
-def require_consent(problem: str, ignored: Collection[str]) -> None:
-    """Raise errors.Failed unless the administrator accepts that UIDs may be used twice."""
-    if NAME not in ignored:
-        raise errors.Failed(
-            f"{problem}. Mail programs could miss new messages, or show other ones",
-            remedy=f"continue with --ignore {NAME}, and then follow {MANUAL}",
+    problems: list[str] = []
+    if in_database and not _servers(saved, in_database):
+        problems.append(
+            f"{in_database.product}'s database is not in the backup, so its counters are not raised"
         )
-
-
-def _has_other_uids(tree: FolderTree) -> bool:
-    """Return True if there is a folder of Courier, or an mbox that an IMAP server has numbered."""
-    for directory, subdirectories, names in os.walk(tree.top):
-        folder = directory.removeprefix(tree.top)
-        searched = [name for name in subdirectories if not tree.is_spared(f"{folder}/{name}")]
-        subdirectories[:] = set(searched) - _OF_MAILDIR if folder.count("/") < MAX_DEPTH else []
-        for name in names:
-            if name in _OF_COURIER or _is_numbered_mbox(f"{directory}/{name}"):
-                return True
-    return False
-
-
-def _is_numbered_mbox(path: str) -> bool:
-    with contextlib.suppress(OSError, ValueError), counters.opened(path) as file:
-        if file.read(5) == b"From ":
-            return b"\nX-IMAP" in file.read(1 << 16).partition(b"\n\n")[0]
-    return False
+    if _may_have_folder_files(saved):
+        has_folders = False
+        trees = [_tree(place, saved.directory + place.saved) for place in restore.record.places]
+        for tree in trees:
+            names = {file.name for file in tree.read_all(problems)}
+            has_folders = has_folders or any(FILES[name].is_of_folder for name in names)
+        if not has_folders and not in_database and any(tree.has_other_uids() for tree in trees):
+            problems.append(NO_FOLDERS)
+    yield from require_consent(problems, saved.ignored)
 
 
 def steps_before_stop(restore: Restore, saved: ExtractedBackup) -> list[Step]:
@@ -166,7 +124,8 @@ def _state(top: str, file: FoundFile) -> tuple[int, ...] | None:
 def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
     """Raise the folders in WORK above the present ones, which are in use."""
     record, age = restore.record, _age(restore, saved)
-    warnings: list[str] = []
+    problems: list[str] = []
+    refused = set()
     for number, place in enumerate(record.places):
         os.makedirs(place.source, exist_ok=True)  # its loss may be the reason for the restore
         with (
@@ -175,21 +134,22 @@ def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
         ):
             copy = f"{work}/{number}"
             files = restore.counter_files[place.path] = []
-            for file in _tree(place, copy).read_all(warnings):
+            for file in _tree(place, copy).read_all(problems):
                 files.append(file)
                 settled = restore.machine.clock.wall() - _TIMESTAMP_STEP
                 state, present = _state(live, file), read(live, file.folder, file.name)
-                is_raised = raise_file(copy, file, counters.continued(file.saved, present, age))
-                if is_raised and state and state[0] / 1e9 < settled:
+                if not raise_file(copy, file, counters.continued(file.saved, present, age)):
+                    refused.add(place.path + file.folder)
+                elif state and state[0] / 1e9 < settled:
                     file.compared = state
-    return "\n".join(warnings)
+    return "\n".join(require_consent([*problems, *skipped(refused)], saved.ignored))
 
 
 def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
     """Raise the folders in their places, unless _raise_copies() has seen the last change."""
     record, age, clock = restore.record, _age(restore, saved), restore.machine.clock
     deadline = clock.wall() + REREAD_TIMEOUT if restore.counter_files else math.inf
-    warnings: list[str] = []
+    problems: list[str] = []
     refused = set()
     for place in record.places:
         aside = f"/{directories.aside(record, place.disk)}{place.inside}"
@@ -198,7 +158,7 @@ def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
             directories.opened(place.disk, aside) as previous,
         ):
             files = restore.counter_files.get(place.path)
-            for file in _tree(place, top).read_all(warnings) if files is None else files:
+            for file in _tree(place, top).read_all(problems) if files is None else files:
                 is_unchanged = file.compared and file.compared == _state(previous, file)
                 if is_unchanged or is_within(place.path + file.folder, place.spared):
                     continue
@@ -208,7 +168,7 @@ def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
                 wanted = counters.continued(file.saved if present else file.raised, present, age)
                 if not raise_file(top, file, wanted):
                     refused.add(place.path + file.folder)
-    return "\n".join([*warnings, *skipped(refused)])
+    return "\n".join(require_consent([*problems, *skipped(refused)], saved.ignored))
 
 
 def _database_counters(saved: ExtractedBackup) -> DatabaseCounters | None:
@@ -238,7 +198,7 @@ def _note_database(restore: Restore, saved: ExtractedBackup, in_database: Databa
 
 
 def _raise_database(restore: Restore, saved: ExtractedBackup, in_database: DatabaseCounters) -> str:
-    """Raise the counters of the restored database, which is stopped. Return a warning."""
+    """Raise the counters of the restored database, which is stopped."""
 
     def run(name: str, statements: str) -> str:
         command = databases.as_owner(restore, saved, name, "change")
@@ -251,11 +211,14 @@ def _raise_database(restore: Restore, saved: ExtractedBackup, in_database: Datab
             in_database.raise_all(restore.machine, functools.partial(run, name), seen, age)
         except errors.Failed as error:
             problem = f"cannot raise {in_database.product}'s counters {error.reason}"
-            # The mail server may use another server, whose counters have not changed.
+            # The database may be in another one of these servers.
             if name not in saved.ignored and in_database.missing_text not in error.reason:
                 raise errors.Failed(
                     f"{problem}; {in_database.harm}" if in_database.harm else problem,
                     remedy=f"fix that; or restore with --ignore {name}, and follow {MANUAL}",
                 ) from None
             problems.append(problem)
-    return warning(problems[0]) if len(problems) == len(names) else ""
+    if len(problems) < len(names):
+        return ""
+    is_accepted = not set(names).isdisjoint(saved.ignored)
+    return "\n".join(require_consent(problems[:1], [NAME] if is_accepted else saved.ignored))

@@ -22,6 +22,7 @@ from mailha.site.backup import layout
 from mailha.site.docker import engine, storage
 from mailha.site.places import is_within
 from mailha.steps import runner, transitions, units, users
+from mailha.steps.counters import NAME as COUNTERS
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
 from mailha.tasks import roles
@@ -293,6 +294,6 @@ class PairRestore(Restore):
             raise errors.Failed(
                 f"'{server}' does not start with the restored data",
                 remedy="fix the cause that 'mailha status' shows, or bring the previous data back "
-                f"with 'mailha restore --undo --ignore {counters.NAME}'",
+                f"with 'mailha restore --undo --ignore {COUNTERS}'",
             )
         self._require_disks()

@@ -17,7 +17,7 @@ from mailha.pair.node import local
 from mailha.products import counters
 from mailha.status.gather import View
 from mailha.steps import runner
-from mailha.steps.counters import warning
+from mailha.steps.counters import NAME as COUNTERS, require_consent
 from mailha.tasks import arguments, roles, task, unit
 from mailha.tasks.takeover import copies, hold, plan
 from mailha.tasks.takeover.copies import Risk
@@ -41,6 +41,14 @@ def declare(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="use this node's DRBD copy although the other node may have newer mail",
     )
+    parser.add_argument(
+        "--ignore",
+        metavar="NAME",
+        choices=[COUNTERS],
+        action="append",
+        default=[],
+        help=f"{COUNTERS}: start the mail although some message numbers cannot be raised",
+    )
     arguments.add_task_options(parser)
 
 
@@ -53,14 +61,23 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if options.in_unit:
         with drbd_consent.Consent(machine, drbd_consent.UNIT) as unit_consent:
             unit_consent.give()
-            unit.run_steps(machine, lambda: plan.steps(machine, view), terminal.line)
+            unit.run_steps(
+                machine, lambda: plan.steps(machine, view, options.ignore), terminal.line
+            )
         return
     if hold.is_last_obstacle(view):
         introduction = "An earlier takeover keeps the mail stopped. These steps finish it."
-        if task.confirm_plan(terminal, options, introduction, plan.steps(machine, view)):
-            task.launch(machine, terminal, ["takeover"], lambda: _require_last_obstacle(machine))
+        steps = plan.steps(machine, view, options.ignore)
+        if task.confirm_plan(terminal, options, introduction, steps):
+            task.launch(
+                machine, terminal, _unit_command(options), lambda: _require_last_obstacle(machine)
+            )
         return
     _take_over(machine, terminal, options, view)
+
+
+def _unit_command(options: argparse.Namespace) -> list[str]:
+    return ["takeover", *arguments.ignore_options(options.ignore)]
 
 
 def _require_last_obstacle(machine: Machine) -> None:
@@ -75,7 +92,8 @@ def _take_over(
     other = roles.other_node(view, view.situation.here)
     doubts = plan.require_alone(machine, view, other)
     risk = _check(machine, options, view, other)
-    steps = plan.steps(machine, view, risk)
+    warnings = _require_hold(options, view, risk)
+    steps = plan.steps(machine, view, options.ignore, risk)
     to_hold = plan.services_to_hold(view, risk)
     consent = drbd_consent.Consent(machine, drbd_consent.COMMAND)
     is_own_hold = False
@@ -103,7 +121,8 @@ def _take_over(
         new_risk = _check(machine, options, current, other)
         if new_risk and not risk:
             task.require_shown([], [new_risk.reason])
-        new_steps = plan.steps(machine, current, new_risk)
+        _require_hold(options, current, new_risk)
+        new_steps = plan.steps(machine, current, options.ignore, new_risk)
         task.require_shown(task.outline(steps), task.outline(new_steps))
         to_hold[:] = plan.services_to_hold(current, new_risk)
 
@@ -135,12 +154,12 @@ def _take_over(
     fencing = FencePeer(machine, other, confirm, lambda: plan.are_writes_suspended(machine, view))
     terminal.say(f"{view.situation.here} will run the mail service without {other}.")
     if risk:
-        _explain_risk(machine, terminal, risk, other, can_raise=bool(to_hold))
+        _explain_risk(machine, terminal, risk, other, warnings)
     runner.show([fencing, *steps], terminal.line)
     needs_answer = risk is not None and not options.accept_data_loss
     if task.confirm(terminal, options, CONSENT_PROMPT if needs_answer else task.PROMPT):
         with consent:
-            task.launch(machine, terminal, ["takeover"], prepare)
+            task.launch(machine, terminal, _unit_command(options), prepare)
 
 
 def _check(machine: Machine, options: argparse.Namespace, view: View, other: str) -> Risk | None:
@@ -161,8 +180,19 @@ def _check(machine: Machine, options: argparse.Namespace, view: View, other: str
     return risk
 
 
+def _require_hold(options: argparse.Namespace, view: View, risk: Risk | None) -> list[str]:
+    """Refuse if a mail server would start before its counters are raised; see require_consent()."""
+    if risk is None or hold.covers_all_servers(view.situation.cib, risk.resources):
+        return []
+    problem = (
+        "the message numbers cannot be raised, because the cluster does not mount the disks "
+        "before it starts the mail server"
+    )
+    return require_consent([problem], options.ignore)
+
+
 def _explain_risk(
-    machine: Machine, terminal: Terminal, risk: Risk, other: str, *, can_raise: bool
+    machine: Machine, terminal: Terminal, risk: Risk, other: str, warnings: list[str]
 ) -> None:
     terminal.say()
     terminal.say(f"Caution: {risk.reason}. {copies.describe_contact(machine, risk, other)}")
@@ -171,9 +201,8 @@ def _explain_risk(
         f"separate when {other} returns: see 'man mailha-drbd', Split brain. "
         f"{counters.CLIENTS_NOTE}"
     )
-    if not can_raise:
-        problem = "the cluster does not mount the disks before it starts the mail server"
-        terminal.say(warning(f"{problem}, so you must raise the message numbers yourself"))
+    for warning in warnings:
+        terminal.say(warning)
     terminal.say()
 
 

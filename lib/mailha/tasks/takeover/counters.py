@@ -22,6 +22,7 @@ from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed, local
 from mailha.products import dumps
+from mailha.products.catalog import of_resource
 from mailha.products.counters import MANUAL, DatabaseCounters, continued
 from mailha.site import service
 from mailha.site.backup import layout
@@ -31,31 +32,42 @@ from mailha.steps.placement import QUIET_POLLS
 from mailha.steps.roles import ClusterStep
 from mailha.tasks.takeover import hold
 
+_STAYS_STOPPED = "the mail stays stopped until its message numbers are raised"
+
 
 class RaiseCounters(ClusterStep):
     """Leave a gap after each counter of the mail servers that are held, and end the hold."""
 
     title = "raise the message numbers before the services start, so that none is used twice"
 
-    def __init__(self, machine: Machine, here: str) -> None:
+    def __init__(self, machine: Machine, here: str, ignored: Collection[str]) -> None:
         super().__init__(machine)
         self._here = here
+        self._ignored = ignored
 
     def done(self) -> bool:
         """Return False: this step is only planned while it is due."""
         return False
 
     def apply(self) -> str:
-        """Raise the counters. Return the warnings for those that stay behind."""
+        """Raise the counters. Name those that stay behind with the administrator's consent."""
         cib = self._cluster.configuration()
-        held, warnings = held_for_takeover(cib), []
+        held = held_for_takeover(cib)
+        problems = []
         try:
             for mail in service.find_all(cib):
                 if mail.server in held:
-                    warnings += self._raise(layout.resources(cib, mail.server), held)
+                    problems += self._raise(layout.resources(cib, mail.server), held)
+            warnings = counters.require_consent(problems, self._ignored)
+        except counters.NotRaised as error:
+            raise errors.Failed(
+                f"{_STAYS_STOPPED}: {error.reason}",
+                remedy=f"to start it now, run 'mailha takeover --ignore {counters.NAME}', and then "
+                f"follow {MANUAL}",
+            ) from None
         except errors.Failed as error:
             raise errors.Failed(
-                f"the mail stays stopped until its message numbers are raised: {error.reason}",
+                f"{_STAYS_STOPPED}: {error.reason}",
                 remedy=f"{error.remedy or 'fix that'}; then run 'mailha takeover' again. Or start "
                 f"the mail with: {hold.RELEASE_COMMAND}, and follow {MANUAL}",
             ) from None
@@ -64,9 +76,9 @@ class RaiseCounters(ClusterStep):
 
     def _raise(self, resources: layout.BackupResources, held: Collection[str]) -> list[str]:
         self._wait_for_disks(resources, held)
-        warnings = raise_all(self._machine, resources, hold.age(self._machine))
+        problems = raise_all(self._machine, resources, hold.age(self._machine))
         self._require_disks(self._status(), resources)
-        return warnings
+        return problems
 
     def _wait_for_disks(self, resources: layout.BackupResources, held: Collection[str]) -> None:
         """Wait until all that is not held has started. Raises errors.Failed without the disks."""
@@ -90,26 +102,41 @@ class RaiseCounters(ClusterStep):
 
 
 def raise_all(machine: Machine, resources: layout.BackupResources, age: float) -> list[str]:
-    """Leave a gap after each counter of a mail server, and flush its disks. Return warnings.
+    """Leave a gap after each counter of a mail server, and flush its disks.
 
-    Raises errors.Failed.
+    Return the problems of the counters that stay behind. Raises errors.Failed.
     """
     points = layout.mount_points(machine, resources.disks, layout.read_site_list(machine))
     disks = [point for point, source in points.items() if not source]
     in_database = counters.counters_in_database(resources.members)
-    warnings: list[str] = []
+    problems: list[str] = []
     if in_database is None or in_database.has_folder_files:
-        has_folders = raise_folders(machine, disks, points, age, warnings)
-        if not has_folders and not warnings and in_database is None:
-            warnings.append(counters.warning(counters.NO_FOLDERS))
+        has_folders = raise_folders(machine, disks, points, age, problems)
+        if not has_folders and not problems and in_database is None:
+            if not _counts_in_files(resources.members) or has_other_uids(machine, disks, points):
+                problems.append(counters.NO_FOLDERS)
     if in_database:
-        warnings += _raise_database(machine, resources.members, points, in_database, age)
+        problems += _raise_database(machine, resources.members, points, in_database, age)
     local(machine).run(["sync", "-f", *disks], timeout=COPY_TIMEOUT)
-    return warnings
+    return problems
+
+
+def _counts_in_files(members: Sequence[Resource]) -> bool:
+    """Return True for a mail server that has given out no UID as long as it has no such file."""
+    return any(product.counter_files for product in filter(None, map(of_resource, members)))
+
+
+def has_other_uids(machine: Machine, disks: Sequence[str], points: Collection[str]) -> bool:
+    """Return True if some disks have numbered mail that raise_folders() does not find."""
+    for disk in disks:
+        with _tree(machine, disk, points) as tree:
+            if tree.has_other_uids():
+                return True
+    return False
 
 
 def raise_folders(
-    machine: Machine, disks: Sequence[str], points: Collection[str], age: float, warnings: list[str]
+    machine: Machine, disks: Sequence[str], points: Collection[str], age: float, problems: list[str]
 ) -> bool:
     """Leave a gap in each folder on some disks. Return False if there is no folder.
 
@@ -118,17 +145,16 @@ def raise_folders(
     refused = set()
     has_folders = False
     for disk in disks:
-        with _opened(machine, disk) as top:
-            tree = counters.FolderTree(disk, top, functools.partial(_is_spared, disk, points))
-            for file in tree.read_all(warnings):
+        with _tree(machine, disk, points) as tree:
+            for file in tree.read_all(problems):
                 has_folders = has_folders or counters.FILES[file.name].is_of_folder
                 try:
-                    if not counters.raise_file(top, file, continued(file.saved, None, age)):
+                    if not counters.raise_file(tree.top, file, continued(file.saved, None, age)):
                         refused.add(disk + file.folder)
                 except OSError as error:
                     path = errors.printable(f"{disk}{file.folder}/{file.name}")
                     raise failure("change", path, error) from None
-    warnings += counters.skipped(refused)
+    problems += counters.skipped(refused)
     return has_folders
 
 
@@ -137,14 +163,15 @@ def _is_spared(disk: str, points: Collection[str], folder: str) -> bool:
 
 
 @contextlib.contextmanager
-def _opened(machine: Machine, disk: str) -> Iterator[str]:
-    """Yield a name for a disk. An unmount then ends this process, and cannot hide the folders."""
+def _tree(machine: Machine, disk: str, points: Collection[str]) -> Iterator[counters.FolderTree]:
+    """Yield the folders of an open disk. An unmount ends this process, and cannot hide them."""
+    is_spared = functools.partial(_is_spared, disk, points)
     try:
         descriptor = os.open(machine.root + disk, os.O_DIRECTORY)
     except OSError as error:
         raise failure("open", disk, error) from None
     try:
-        yield f"/proc/self/fd/{descriptor}"
+        yield counters.FolderTree(disk, f"/proc/self/fd/{descriptor}", is_spared)
     finally:
         os.close(descriptor)
 
@@ -156,7 +183,7 @@ def _raise_database(
     in_database: DatabaseCounters,
     age: float,
 ) -> list[str]:
-    """Leave a gap after each counter in a database. Return warnings. Raises errors.Failed."""
+    """Leave a gap after each counter in a database. Return the problems. Raises errors.Failed."""
 
     def require_on_disk(directory: str) -> None:
         if not is_within(directory, points):
@@ -172,7 +199,7 @@ def _raise_database(
         run = functools.partial(databases.query, machine, names[0], in_database.database)
     else:
         problem = f"the cluster does not run {in_database.product}'s database"
-        return [counters.warning(f"{problem}, so its counters are not raised")]
+        return [f"{problem}, so its counters are not raised"]
     try:
         in_database.raise_all(machine, run, {}, age)
     except errors.Failed as error:
@@ -180,7 +207,7 @@ def _raise_database(
         # The mail server may use another server, whose counters have not changed.
         if in_database.missing_text not in error.reason:
             raise errors.Failed(problem) from None
-        return [counters.warning(problem)]
+        return [problem]
     return []
 
 

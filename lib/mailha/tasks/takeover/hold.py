@@ -42,23 +42,33 @@ def services_to_hold(cib: Cib, copies: Collection[str]) -> list[str]:
 
     A mail server is left out if the cluster cannot mount its disks without starting it.
     """
-    primitives = []
-    for resource in all_resources(cib):
-        if resource.agent == mirrors.AGENT and resource.value("drbd_resource") in copies:
-            primitives.append(resource.identifier)
     held: list[str] = []
-    for mail in service.find_all(cib):
-        if constraints.needed_by(cib, [mail.server]).isdisjoint(primitives):
-            continue
+    for server in _servers_on(cib, copies):
         with contextlib.suppress(errors.Failed):
-            resources = layout.resources(cib, mail.server)
+            resources = layout.resources(cib, server)
             # MariaDB's agent recovers the database, and refuses software that is too old for it.
             servers = [member.identifier for member in resources.members if is_mariadb(member)]
             running = constraints.needed_by(cib, servers)
             names = [name for name in (*resources.services, *resources.jobs) if name not in running]
-            if mail.server in names:
+            if server in names:
                 held += names
     return held
+
+
+def covers_all_servers(cib: Cib, copies: Collection[str]) -> bool:
+    """Return False if a mail server may start on some DRBD resources despite the hold."""
+    held = services_to_hold(cib, copies)
+    return bool(held) and all(server in held for server in _servers_on(cib, copies))
+
+
+def _servers_on(cib: Cib, copies: Collection[str]) -> list[str]:
+    """Return the mail servers that start after some DRBD resources."""
+    primitives = set()
+    for resource in all_resources(cib):
+        if resource.agent == mirrors.AGENT and resource.value("drbd_resource") in copies:
+            primitives.add(resource.identifier)
+    servers = [mail.server for mail in service.find_all(cib)]
+    return [name for name in servers if primitives & constraints.needed_by(cib, [name])]
 
 
 def is_mariadb(resource: Resource) -> bool:

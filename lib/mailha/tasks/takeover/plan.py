@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from typing import Collection
 
 from mailha.check.outages import held_for_takeover
 from mailha.cluster import mirrors, pacemaker, quorum, witness
@@ -141,22 +142,25 @@ def services_to_hold(view: View, risk: Risk | None) -> list[str]:
     return hold.services_to_hold(view.situation.cib, risk.resources) if risk else []
 
 
-def steps(machine: Machine, view: View, risk: Risk | None = None) -> list[Step]:
+def steps(
+    machine: Machine, view: View, ignored: Collection[str], risk: Risk | None = None
+) -> list[Step]:
     """Return the steps that start the mail service once the other node is off.
 
+    ignored: the values of --ignore.
     risk: the risk of missing mail, as long as the hold for it is not in place.
     """
     here = view.situation.here
     planned: list[Step] = [RaiseEpoch(machine)]
     is_held = bool(held_for_takeover(view.situation.cib))
     if is_held and len(view.situation.status.online) > 1:  # DRBD has compared the copies itself
-        return [*planned, RaiseCounters(machine, here), WaitForMail(machine, view.service)]
+        return [*planned, RaiseCounters(machine, here, ignored), WaitForMail(machine, view.service)]
     for name in mirrors.resources(view.situation.cib):
         planned.append(UseLocalCopy(machine, name, here))
     planned.append(ContinueAlone(machine))
     if here in view.situation.status.standby:
         planned.append(SetService(machine, here, in_service=True))
     if is_held or services_to_hold(view, risk):
-        planned.append(RaiseCounters(machine, here))
+        planned.append(RaiseCounters(machine, here, ignored))
     planned.append(WaitForMail(machine, view.service))
     return planned
