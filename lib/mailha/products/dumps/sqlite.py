@@ -37,7 +37,7 @@ PATIENCE = 60.0
 _TURN = 0.5
 """Seconds for which each of the two ways to copy a database is tried, before the other one."""
 
-_CLOCK_TICK = 0.02
+CLOCK_TICK = 0.02
 """Two changes of a file within so many seconds can leave the same ctime."""
 
 _HEADER = b"SQLite format 3\0"
@@ -144,8 +144,8 @@ def _list_files(database: _Database) -> dict[str, _Version]:
 def _copy_at_rest(database: _Database, target: str) -> None:
     """Copy the files as they were at one moment. SQLite recovers them, as after a power cut."""
     before = _list_files(database)
-    if any(time.time() - file.ctime_ns / 1e9 < _CLOCK_TICK for file in before.values()):
-        time.sleep(_CLOCK_TICK)
+    if any(time.time() - file.ctime_ns / 1e9 < CLOCK_TICK for file in before.values()):
+        time.sleep(CLOCK_TICK)
     if _list_files(database) != before:
         raise _NoCopy("it keeps changing")
     with tempfile.TemporaryDirectory(dir=os.path.dirname(target)) as scratch:

@@ -299,9 +299,8 @@ class MachineRestore(Restore):
         with contextlib.suppress(errors.Failed):  # _serve() tries again, and reports the error
             remark = repair.repair(self.machine, saved)
             if not (failed and remark):
-                self.record.done.append(
-                    repair.NAME
-                )  # the next step flushes the disks, and saves this
+                # The next step flushes the disks, and saves this.
+                self.record.done.append(repair.NAME)
         isolation.hold(self.machine, saved)
         return remark if repair.NAME in self.record.done else ""
 

@@ -26,11 +26,12 @@ from typing import Callable, NamedTuple
 
 from mailha.node.machine import Machine
 from mailha.products.counters import opened
+from mailha.products.dumps.sqlite import CLOCK_TICK
 from mailha.products.dumps.sqlite import SIDE_FILES
 from mailha.sync import safe_paths
 from mailha.tasks.spare import snapshot
 from mailha.tasks.spare.changes import Changes
-from mailha.tasks.spare.snapshot import CLOCK_TICK, Snapshot
+from mailha.tasks.spare.snapshot import Snapshot
 
 COMMON_ROUNDS = 6
 """So many rounds try to find one moment for all users."""

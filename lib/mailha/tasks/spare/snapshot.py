@@ -21,7 +21,7 @@ from typing import Callable, Iterable, Iterator, Sequence
 from mailha.node.machine import Machine
 from mailha.products.counters import opened
 from mailha.products.database_servers import is_database
-from mailha.products.dumps.sqlite import SIDE_FILES
+from mailha.products.dumps.sqlite import CLOCK_TICK, SIDE_FILES
 from mailha.site.places import is_within
 from mailha.sync import safe_paths
 from mailha.sync.selection import ancestors
@@ -31,9 +31,6 @@ PATIENCE = 10.0
 
 MAX_SIZE = 1 << 30
 """The most bytes that are copied from one directory."""
-
-CLOCK_TICK = 0.02
-"""Two changes of a file within so many seconds can leave the same ctime."""
 
 _POLL_INTERVAL = 2.0
 
