@@ -24,7 +24,7 @@ from test_restore import CIB, fill
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.backup import exposure, programs
+from mailha.site.backup import copy_options, exposure, programs
 from mailha.site.backup.layout import DIRECTORY
 from mailha.tasks import description, saving
 from mailha.tasks.backup import copies
@@ -303,7 +303,7 @@ def test_copy_that_a_restore_would_refuse_is_refused(pair, shell, tmp_path, comm
 )
 def test_options_of_a_copy(script, fault):
     calls = programs.parse(["sh", "-c", script, "sh"], {}, "/")
-    found = "".join(call.copy_fault for call in calls)
+    found = "".join(copy_options.fault(call) for call in calls)
     assert fault in found and bool(found) == bool(fault)
     assert not any("/etc/passwd" in call.targets() for call in calls)
 

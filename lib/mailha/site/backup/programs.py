@@ -28,16 +28,6 @@ PATHS = "$@"
 UMASK = 0o077
 """The umask of the backup program. An archive holds all mail and all passwords."""
 
-_COPY_COMMANDS = {"rsync": "rsync -aHAXR --no-inc-recursive --numeric-ids",
-                  "cp": "cd / && cp -a --parents"}      # cp 9.1 fails in any other directory
-
-_COPY_OPTIONS = {
-    "rsync": {"a": "rog", "archive": "rog", "relative": "R", "recursive": "r", "owner": "o",
-              "group": "g"},
-    "cp": {"a": "rog", "archive": "rog", "parents": "R", "recursive": "r", "R": "r", "p": "og",
-           "preserve": "og", "target-directory": "t"}}
-"""The options that shape a copy, each with rsync's letters for what it does."""
-
 _TAR_LETTERS_WITH_VALUE = "bCfFgHIKLNTVX"
 
 _SHELLS = ("sh", "bash", "dash")
@@ -90,51 +80,25 @@ class BackupCommand:
     @property
     def prints_archive(self) -> bool:
         """True if the program writes the backup to its standard output."""
-        return self.program in ("tar", "bsdtar") and set(self._locations()) <= {"-", "/dev/stdout"}
+        return self.program in ("tar", "bsdtar") and set(self.locations()) <= {"-", "/dev/stdout"}
 
     @property
     def copies_paths(self) -> bool:
         """True if the program makes a copy of each of the backup's paths, and no archive."""
-        return self.program in _COPY_COMMANDS and PATHS in self.arguments
-
-    @property
-    def copy_fault(self) -> str:
-        """Why `mailha restore` could not use the copy; "" if it could, or if that is unknown."""
-        has_unknown_word = any(word.startswith("$") and word != PATHS
-                               for word in self.arguments[:-1])
-        if not self.copies_paths or has_unknown_word:
-            return ""
-        letters = _option_letters(self.program, self.arguments)
-        if self.arguments[-1] == PATHS and not (self.program == "cp" and "t" in letters):
-            return "would take the last of the site's paths for its target"
-        if "R" not in letters:
-            return "would drop the leading directories of the paths"
-        if not letters.issuperset("rog"):
-            return "would not copy all files with their owners"
-        return ""
-
-    @property
-    def copy_remedy(self) -> str:
-        """The remedy for a bad copy. It repeats no other argument, because one may be a secret."""
-        operands = [word for word in self.arguments if word != PATHS and not word.startswith("-")]
-        names = [*self.targets(), *self._locations(), *operands[-1:]]
-        target = names[0] if names and "$" not in names[0] else "DIRECTORY"
-        script = f'{_COPY_COMMANDS[self.program]} "{PATHS}" {shlex.quote(target)}'
-        stop = "--stop " if self.program == "cp" else ""
-        command = f"mailha backup {stop}-- sh -c {shlex.quote(script)} sh"
-        return f"use this, with your other options: {command}"
+        return self.program in ("rsync", "cp") and PATHS in self.arguments
 
     def targets(self) -> Iterator[str]:
         """Yield the absolute local paths to which the program writes the backup."""
         locations = [self.stdout] if self.prints_archive or ARCHIVE.fullmatch(self.stdout) \
-            else self._locations()
+            else self.locations()
         for location in locations:
             path = location.removeprefix("local:").removeprefix("file://")
             # Skip HOST:PATH, a URL, and a path that begins with an unknown value.
             if path and not re.match(r"[^/]*:|[$`]", path):
                 yield os.path.join(self.directory, os.path.expanduser(path))
 
-    def _locations(self) -> list[str]:
+    def locations(self) -> list[str]:
+        """Return the targets as the command line names them, also the remote ones."""
         locations = self.values(*_TARGET_OPTIONS.get(self.program, _OTHER_TARGET_OPTIONS))
         operands = [word for word in self.arguments
                     if not word.startswith("-") and word not in self.excluded]
@@ -228,24 +192,6 @@ def may_not_have_run(command: Sequence[str], calls: Sequence[BackupCommand], cod
         return False
     # A program in "sh -c" may have its own list of paths.
     return code != 0 or (was_read is False and set(names).isdisjoint(_SHELLS))
-
-
-def _option_letters(program: str, arguments: Sequence[str]) -> set[str]:
-    """Return what the options of a copy leave turned on; see _COPY_OPTIONS."""
-    table = _COPY_OPTIONS[program]
-    letters: set[str] = set()
-    # A variable of a script may hold several options.
-    for word in " ".join(word for word in arguments if word.startswith("-")).split():
-        name = word.lstrip("-").partition("=")[0]
-        if word.startswith("--no-") and program == "rsync":
-            name = name.removeprefix("no-")
-            letters.difference_update(table.get(name, [name]))
-        elif word.startswith("--") and name:    # cp accepts an abbreviation
-            letters.update(*(table[option] for option in table if option.startswith(name)))
-        elif word.startswith("-"):              # a value may follow one of these letters
-            for letter in re.split(r"[eBfMT]" if program == "rsync" else r"(?<=[St])", name)[0]:
-                letters.update(table.get(letter, letter))
-    return letters
 
 
 def _assignments(words: Sequence[str]) -> dict[str, str]:

@@ -21,7 +21,7 @@ from typing import Callable, Sequence
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.site.backup import exposure, programs
+from mailha.site.backup import copy_options, exposure, programs
 from mailha.site.backup.layout import DIRECTORY, UNIT
 from mailha.site.backup.programs import BackupCommand
 
@@ -161,9 +161,9 @@ class TargetCheck:
 
 
 def _require_usable_copy(call: BackupCommand, outcome: str = "no backup was made") -> None:
-    if fault := call.copy_fault:
+    if fault := copy_options.fault(call):
         raise errors.Failed(f"{call.program} {fault}, and 'mailha restore' could not use the copy, "
-                            f"so {outcome}", remedy=call.copy_remedy)
+                            f"so {outcome}", remedy=copy_options.remedy(call))
 
 
 def _require_private(target: str, for_new_file: str = "") -> None:

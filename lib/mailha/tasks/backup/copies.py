@@ -9,7 +9,7 @@ from typing import Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.backup import exposure
+from mailha.site.backup import copy_options, exposure
 from mailha.site.backup.programs import BackupCommand
 from mailha.tasks import description
 from mailha.tasks.description import Description
@@ -23,7 +23,7 @@ def require_usable(calls: Sequence[BackupCommand], described: Description) -> No
         for name in call.targets():
             target = os.path.realpath(name)
             if problem := _find_problem(target, described, must_be_new=len(calls) == 1):
-                raise errors.Failed(problem, remedy=call.copy_remedy)
+                raise errors.Failed(problem, remedy=copy_options.remedy(call))
 
 
 def _find_problem(target: str, described: Description, *, must_be_new: bool) -> str:
