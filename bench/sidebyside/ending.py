@@ -34,7 +34,11 @@ def run_until_signal(name: str, benchmark: Callable[[], int]) -> int:
         signal.signal(number, _end)
     try:
         return benchmark()
-    except Ended as ended:
+    except (Ended, RuntimeError) as error:
+        # If the signal arrives while a wait releases its lock, threading raises its own error.
+        ended = error if isinstance(error, Ended) else error.__context__
+        if not isinstance(ended, Ended):
+            raise
         print(f"bench/{name}: {ended}", file=sys.stderr)
         return ended.code
 

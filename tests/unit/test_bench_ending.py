@@ -56,3 +56,25 @@ def test_benchmark_does_not_outlive_the_first_signal(build, number):
         finally:
             benchmark.kill()
         assert benchmark.stdout.read().count("removed") == 2
+
+
+SIGNAL_INSIDE_A_WAIT = """
+import signal, sys, threading
+from sidebyside import ending
+
+def wait():
+    condition = threading.Condition(threading.Lock())
+    release = condition._release_save
+    condition._release_save = lambda: (release(), signal.raise_signal(signal.SIGINT))
+    with condition:
+        condition.wait()
+
+sys.exit(ending.run_until_signal("wait", wait))
+"""
+
+
+def test_signal_between_the_steps_of_a_wait_gives_its_exit_code():
+    environment = {**os.environ, "PYTHONPATH": str(ROOT / "bench")}
+    argv = [sys.executable, "-c", SIGNAL_INSIDE_A_WAIT]
+    result = subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60)
+    assert (result.returncode, result.stderr) == (130, "bench/wait: ended by SIGINT\n")
