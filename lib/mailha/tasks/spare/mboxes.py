@@ -26,8 +26,7 @@ from typing import Callable, NamedTuple
 
 from mailha.node.machine import Machine
 from mailha.products.counters import opened
-from mailha.products.dumps.sqlite import CLOCK_TICK
-from mailha.products.dumps.sqlite import SIDE_FILES
+from mailha.products.dumps.sqlite import CLOCK_TICK, SIDE_FILES
 from mailha.sync import safe_paths
 from mailha.tasks.spare import snapshot
 from mailha.tasks.spare.changes import Changes
