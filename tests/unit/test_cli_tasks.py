@@ -45,7 +45,8 @@ def alone(node, monkeypatch):  # noqa: F811
     ("UpToDate", "", [], "may be older"),
     ("Consistent", newest("bob"), [], "is older than the copy on bob"),
     ("Outdated", newest("alice"), [], "may be older"),
-    ("Outdated", "", ["--accept-data-loss"], ""),
+    ("Outdated", "", ["--accept-data-loss"], "does not mount the disks before"),
+    ("Outdated", "", ["--accept-data-loss", "--ignore", "counters"], ""),
     ("Inconsistent", newest("alice"), ["--accept-data-loss"], "file system is incomplete")])
 def test_takeover_requires_the_newest_drbd_copy(alone, state, constraint, option, words):
     alone.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL + MIRROR,
