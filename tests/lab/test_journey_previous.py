@@ -27,9 +27,11 @@ from twonode.plan import BMC_PASSWORD, BMC_USER
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, wait_for_pair, words
 
+from mailha.sync import sent_mark
+
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
-PREVIOUS_RELEASE = "abb292e4"
+PREVIOUS_RELEASE = "b3faffb3"
 RELEASE_1_3 = "300fea89"
 RELEASE_1_2 = "ee29cb26"
 
@@ -241,11 +243,13 @@ def test_update_installs_this_release_on_the_active_node(lab, traffic):
     require_finished(lab)
 
 
-def test_setup_switches_off_the_link_check_and_restarts_nothing(lab, traffic, relay):
+def test_setup_completes_the_upgrade_and_restarts_nothing(lab, traffic, relay):
     before = sh(lab, "alice", MAIL)
-    assert "[link-check]" in check(lab, "alice").stdout
     set_up_with_alerts(lab, relay)
-    assert "[link-check]" not in check(lab, "alice").stdout
+    for node in lab.plan.nodes:
+        wait_for(f"a check without a warning on {node}", lambda: check(lab, node).returncode == 0)
+    wait_for("the mark that the standby has all changes", lambda: "sent revision" in query(
+        lab, "alice", f"cat /var/lib/mailha-disk/{sent_mark.NAME}-*"))
     assert sh(lab, "alice", MAIL) == before
 
 
