@@ -5,6 +5,7 @@ import os
 
 import pytest
 from two_machines import MOUNT_POINT
+from situations import with_fact
 
 from mailha.check import selinux as check
 from mailha.node import labels, selinux
@@ -43,7 +44,7 @@ def enforce(machines, monkeypatch):
 
 def findings(machines):
     facts = {host.name: check.collect(host.machine) for host in machines.hosts}
-    return list(check.find_problems(facts))
+    return list(check.find_problems(with_fact("selinux", facts)))
 
 
 def test_missing_settings_are_reported_until_they_are_imported(machines):

@@ -9,6 +9,7 @@ import struct
 
 import pytest
 from two_machines import AGENTS
+from situations import with_fact
 
 from mailha.check import site as check_site
 from mailha.common import errors
@@ -171,7 +172,7 @@ def test_rename_keeps_earlier_originals_and_check_reports_later_writes(machines,
     def findings():
         facts = check_site.collect(alice.machine, None, "alice", [])
         return [(finding.check, finding.level)
-                for finding in check_site.find_problems({"alice": facts})]
+                for finding in check_site.find_problems(with_fact("site", {"alice": facts}))]
 
     assert findings() == []
     alice.write("/var/vmail.before-mailha/.bash_history")

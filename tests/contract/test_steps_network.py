@@ -7,7 +7,7 @@ import os
 import pytest
 from two_machines import ADDRESS, AGENTS, LIBRARY
 
-from mailha.check.ports import PortFacts, find_problems
+from mailha.check.ports import PortFacts, compare
 from mailha.common import errors
 from mailha.products import programs
 from mailha.services import contents
@@ -100,7 +100,7 @@ from mailha.check.ports import Machine, collect
 from mailha.services.contents import read
 facts = collect(Machine(), read(Machine()), is_active={host.name == active})
 print(json.dumps(dataclasses.asdict(facts)))" """)))
-    return [finding.found for finding in find_problems(facts, [active])]
+    return [finding.found for finding in compare(facts, [active])]
 
 
 def add_addresses(host, *addresses, interface=INTERFACE):

@@ -21,11 +21,12 @@ pytestmark = pytest.mark.weekly
 ANNA, NODES = "anna@shop.example", ("alice", "bob")
 ADDRESSES = {"dovecot_ip": "198.51.100.100", "dovecot_ip6": "2001:db8::100"}
 PARAMETERS = "//nvpair[@name='check_link_status']"
-AS_BY_HAND = """from mailha.check import link_check
-from mailha.cluster import cib
+AS_BY_HAND = """from mailha.check import link_check, safety
 from mailha.node.machine import Machine
 link_check.has_site = lambda cib: False
-[finding] = link_check.find_problems(cib.read(Machine(), 60), {"alice": link_check.ON})
+situation = safety.read_situation(Machine())
+situation.facts[situation.here].link_check = link_check.ON
+[finding] = link_check.find_problems(situation)
 print(finding.remedy)"""
 
 

@@ -3,6 +3,10 @@
 
 from __future__ import annotations
 
+import dataclasses
+import importlib
+import inspect
+import pkgutil
 import shlex
 from pathlib import Path
 from xml.etree import ElementTree
@@ -11,9 +15,9 @@ import pytest
 from configurations import configuration, device, properties
 from fake_machine import FakeMachine
 
-from mailha.check import addresses, disks, fencing, nodes, services
-from mailha.check.cluster import Situation
-from mailha.check.collecting import collect
+from mailha import check
+from mailha.check import addresses, nodes, rules, services
+from mailha.check.cluster import Situation, without_cluster
 from mailha.check.logins import Logins
 from mailha.check.node import Disk, Facts, Passwords, UnitFacts, parse
 from mailha.cluster import cib, stonith
@@ -132,9 +136,7 @@ def situation(resources=MAIL, *, devices=DEVICES, constraints="", options="", se
 
 def findings_of(state):
     """Return the findings by name, and assert that each has a text, a reason and a remedy."""
-    findings = [*fencing.find_problems(state), *disks.find_problems(state),
-                *services.find_problems(state),
-                *nodes.find_problems(state, {}), *addresses.find_problems(state)]
+    findings = rules.apply(state, rules.TABLE)
     for finding in findings:
         assert finding.found and finding.why and finding.remedy, finding
     return {finding.check: finding for finding in findings}
@@ -143,7 +145,7 @@ def findings_of(state):
 def test_missing_group_membership_on_one_node_is_reported():
     facts = {name: Facts(name, 0.0, groups={"postfix": groups, "cyrus": "sasl"})
              for name, groups in (("alice", "mail sasl"), ("bob", "sasl"))}
-    [finding] = nodes.differences(facts)
+    [finding] = nodes.find_differing_groups(without_cluster(list(facts.values())))
     assert finding.found == "postfix is in the group mail on the other node, but not on bob"
     assert (finding.remedy, finding.node) == ("usermod -aG mail postfix", "bob")
 
@@ -604,9 +606,26 @@ def test_equal_passwords_on_both_nodes_are_accepted():
 
 
 def test_clock_difference_is_reported():
-    names = [finding.check for finding in nodes.find_problems(situation(), {"alice": 1060.0})]
-    assert names == ["clock"]
-    assert list(nodes.find_problems(situation(), {"alice": 1002.0})) == []
+    state = situation()
+    state.answer_times = {"alice": 1060.0}
+    assert list(findings_of(state)) == ["clock"]
+    state.answer_times = {"alice": 1002.0}
+    assert not findings_of(state)
+
+
+def test_each_fact_has_one_row_in_the_table():
+    keys = [rule.key for rule in rules.TABLE if rule.key]
+    fields = {field.name for field in dataclasses.fields(Facts)}
+    assert sorted(keys) == sorted(fields - {"node", "time", "release", "unknown"})
+    assert all(bool(rule.key) == bool(rule.collect) for rule in rules.TABLE)
+
+
+def test_each_rule_has_a_row_in_the_table():
+    wired = {rule.find_problems for rule in rules.TABLE}
+    for name in pkgutil.walk_packages(check.__path__, "mailha.check."):
+        rule = getattr(importlib.import_module(name.name), "find_problems", None)
+        if rule and list(inspect.signature(rule).parameters) == ["situation"]:
+            assert rule in wired, name.name
 
 
 def test_facts_with_unknown_keys_are_parsed():
@@ -621,10 +640,9 @@ def test_version_timeout_is_not_reported_as_a_missing_server(monkeypatch):
         raise errors.Failed("`master -V` timed out after 5 s")
 
     monkeypatch.setattr(CyrusProduct, "installed_version", time_out)
-    bob = collect(FakeMachine(), None, "bob", "0.2.0")
+    bob = rules.collect(FakeMachine(), None, "bob")
     assert "`master -V` timed out after 5 s" in bob.unknown
-    assert not [finding.found for finding in nodes.differences(
-        {"alice": facts("alice"), "bob": facts("bob", versions=bob.versions)})]
+    assert not findings_of(situation(bob=facts("bob", versions=bob.versions)))
 
 
 def test_names_in_remedies_are_shell_quoted():

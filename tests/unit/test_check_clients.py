@@ -6,6 +6,7 @@ from __future__ import annotations
 import pytest
 from fake_machine import FakeMachine
 from fake_pair import serving_pair
+from situations import with_fact
 
 from mailha.check import clients
 from mailha.cluster import cib
@@ -16,7 +17,7 @@ CIB = cib.parse(b"""<configuration><nodes><node id="1" uname="bob"/></nodes><res
 
 
 def notes(facts):
-    found = clients.find_problems(CIB, {"bob": facts})
+    found = clients.find_problems(with_fact("clients", {"bob": facts}, CIB))
     return [(finding.check, finding.level, finding.found) for finding in found]
 
 

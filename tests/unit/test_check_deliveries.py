@@ -5,6 +5,7 @@ import pytest
 from configurations import configuration
 from fake_machine import FakeMachine
 from test_check import primitive
+from situations import with_fact
 
 from mailha.check import deliveries, site
 from mailha.check.site import SiteFacts
@@ -38,7 +39,9 @@ def cluster(mta=POSTFIX, server="cyrus", attributes='symmetrical="false"'):
 )
 def test_common_stop_is_reported_unless_it_is_safe(mta, runs_commands, attributes, is_reported):
     facts = {"alice": SiteFacts(), "bob": SiteFacts(runs_commands=runs_commands)}
-    findings = deliveries.find_problems(cluster(mta, attributes=attributes), facts)
+    findings = deliveries.find_problems(
+        with_fact("site", facts, cluster(mta, attributes=attributes))
+    )
     remedies = [finding.remedy for finding in findings]
     assert remedies == (["remove symmetrical=false from the constraint order"] * is_reported)
 
@@ -65,7 +68,7 @@ def test_cluster_made_by_hand_is_warned_of_a_pipe(monkeypatch, server, is_active
         machine.files.put(records.path_of("imapd"), b"")
     facts = site.collect_by_hand(machine, cluster(server=server))
     assert facts.runs_commands == is_active and facts.bypasses_server == (server == "dovecot")
-    findings = list(site.find_problems({"alice": SiteFacts(), "bob": facts}))
+    findings = list(site.find_problems(with_fact("site", {"alice": SiteFacts(), "bob": facts})))
     assert [finding.check for finding in findings] == ["site-setting"] * is_reported
     assert all("Delivery through a pipe" in finding.remedy for finding in findings)
 
@@ -75,5 +78,5 @@ def test_cluster_made_by_hand_is_warned_of_a_pipe(monkeypatch, server, is_active
 )
 def test_mta_outside_the_cluster_must_not_deliver_without_dovecot(mta, bypasses_server, levels):
     facts = {"bob": SiteFacts(bypasses_server=bypasses_server)}
-    findings = deliveries.find_problems(cluster(mta, "dovecot", ""), facts)
+    findings = deliveries.find_problems(with_fact("site", facts, cluster(mta, "dovecot", "")))
     assert [finding.level for finding in findings] == levels

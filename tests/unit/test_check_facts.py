@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 import this_host
 from fake_machine import FakeMachine, FakeUnit, Program, Script
+from situations import with_fact
 
 from mailha.check import certificates, logins
 from mailha.node.machine import Machine
@@ -134,7 +135,7 @@ def logins_of(node):
 
 
 def findings(**nodes):
-    return [finding.found for finding in logins.find_problems(nodes)]
+    return [finding.found for finding in logins.find_problems(with_fact("logins", nodes))]
 
 
 def test_stopped_saslauthd_and_different_users_are_reported():

@@ -3,6 +3,7 @@
 
 import pytest
 from fake_pair import FakePair
+from situations import with_fact
 
 from mailha.check import firewalld
 from mailha.node.firewall import FIREWALL_CMD, FIREWALLD
@@ -17,7 +18,8 @@ def levels(added, *, active=True):
         machine.children.answer([FIREWALL_CMD, option], stdout=f"public{text}".encode())
     with machine.process():
         rules = firewalld.temporary_rules(machine)
-    return [finding.level for finding in firewalld.find_problems({"alice": rules})]
+    situation = with_fact("temporary_rules", {"alice": rules})
+    return [finding.level for finding in firewalld.find_problems(situation)]
 
 
 @pytest.mark.parametrize(

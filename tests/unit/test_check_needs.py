@@ -68,7 +68,7 @@ def bob(tmp_path):
 
 
 def compare(active, standby):
-    return list(needs.find_problems({"alice": active, "bob": standby}, ["alice"], []))
+    return list(needs.compare({"alice": active, "bob": standby}, ["alice"], []))
 
 
 def reported(alice, bob, **address):

@@ -285,7 +285,7 @@ def test_changed_trust_store_does_not_stay_behind(nodes):
 @pytest.mark.parametrize("other", [True, False, None])
 def test_standby_without_a_name_server_does_not_count_as_ready(active, other):
     facts = {"alice": needs.NeedsFacts(resolves=active), "bob": needs.NeedsFacts(resolves=other)}
-    findings = list(needs.find_problems(facts, ["alice"], []))
+    findings = list(needs.compare(facts, ["alice"], []))
     is_doubtful = readiness(findings, "bob").verdict is Takeover.DOUBTFUL
     assert is_doubtful == ((active, other) == (True, False))
 

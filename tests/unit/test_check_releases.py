@@ -9,6 +9,7 @@ from fake_pair import serving_pair
 from test_check import facts, situation
 
 from mailha.check import nodes, releases
+from mailha.check.cluster import without_cluster
 from mailha.cluster.pacemaker import Status
 
 
@@ -53,5 +54,5 @@ def test_files_of_another_release_are_not_to_be_copied():
     for name, version in ("alice", "2.3.19"), ("bob", "2.4.1"):
         files = dict.fromkeys(["/etc/dovecot/local.conf", "/etc/dovecot/a.ucf-dist"], version)
         both[name] = facts(name, versions={"Dovecot": version}, files=files)
-    [_, finding] = nodes.differences(both, "upgrade")
-    assert finding.remedy == "upgrade" and "ucf-dist" not in finding.found
+    [finding] = nodes.find_differing_files(without_cluster(list(both.values())))
+    assert finding.remedy == releases.SAME_RELEASE and "ucf-dist" not in finding.found

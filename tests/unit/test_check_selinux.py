@@ -4,6 +4,7 @@
 import json
 
 import pytest
+from situations import with_fact
 
 from mailha.check import node, selinux
 from mailha.node.machine import Machine
@@ -41,11 +42,13 @@ def facts(root, files):
 )
 def test_node_that_may_deny_more_is_reported(tmp_path, alice, bob, expected):
     both = {"alice": facts(tmp_path / "alice", alice), "bob": facts(tmp_path / "bob", bob)}
-    assert {found.node: found.level for found in selinux.find_problems(both)} == expected
+    assert {
+        found.node: found.level for found in selinux.find_problems(with_fact("selinux", both))
+    } == expected
 
 
 def test_node_with_an_earlier_release_is_not_compared(tmp_path):
     earlier = json.loads(node.Facts("bob", 0).to_json())
     del earlier["selinux"]
     both = {"alice": facts(tmp_path, {PORTS: "a"}), "bob": node.parse(json.dumps(earlier)).selinux}
-    assert not list(selinux.find_problems(both))
+    assert not list(selinux.find_problems(with_fact("selinux", both)))

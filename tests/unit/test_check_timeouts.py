@@ -6,6 +6,7 @@ from configurations import configuration
 from test_check import primitive, status
 
 from mailha.check import timeouts
+from mailha.check.cluster import Situation
 from mailha.cluster import cib
 
 
@@ -14,7 +15,7 @@ def found(operation="", defaults="", history=""):
     parsed = cib.parse(configuration(resources=resource, more=defaults))
     more = f'<node_history><node name="bob"><resource_history id="k">{history}'
     seen = status(more=f"{more}</resource_history></node></node_history>")
-    return [finding.found for finding in timeouts.find_problems(parsed, seen)]
+    return [finding.found for finding in timeouts.find_problems(Situation("bob", parsed, seen, {}))]
 
 
 def op_defaults(timeout):

@@ -11,6 +11,7 @@ from cyrus_instance import Node, prepare
 from cyrus_mailboxes import write
 from fake_machine import FakeUnit, Program
 from synced_disk import SyncedDisk
+from situations import with_fact
 
 from mailha.check import mailboxes as findings
 from mailha.products.cyrus import damaged_mailboxes, index
@@ -95,7 +96,8 @@ def test_mailbox_list_of_old_and_new_releases_is_parsed():
 
 def test_check_names_damaged_mailboxes_and_the_repair_command():
     state = MailboxState([f"user/{number}" for number in range(7)], ["user/anna"])
-    bad, repaired = findings.find_problems({"bob": {"cyrus_imapd": state}, "alice": {}})
+    situation = with_fact("mailboxes", {"bob": {"cyrus_imapd": state}, "alice": {}})
+    bad, repaired = findings.find_problems(situation)
     assert (bad.level, bad.check, bad.node) == ("critical", "closed-mailbox", "bob")
     assert "'user/4' and 2 more" in bad.found
     assert bad.remedy == "mailha mailboxes --repair cyrus_imapd"

@@ -6,6 +6,7 @@ from __future__ import annotations
 import pytest
 from cli_machine import configuration
 from cyrus_instance import BIN, USER, Node, prepare
+from situations import with_fact
 
 from mailha.check import next_start, settings
 from mailha.cluster import cib
@@ -34,7 +35,7 @@ def checked(node):
     cluster = cib.read(node.machine, 5.0)
     facts = settings.collect(node.machine, cluster, [PRODUCT], [])
     problems = next_start.collect(node.machine, cluster, [])
-    return [*settings.find_problems({"alice": facts}),
+    return [*settings.find_problems(with_fact("dangers", {"alice": facts})),
             *next_start.find_problems(cluster, {"alice": problems})]
 
 

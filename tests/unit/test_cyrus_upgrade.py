@@ -9,6 +9,7 @@ import pytest
 from cli_machine import call, configuration
 from cyrus_instance import BIN, Node, prepare
 from cyrus_mailboxes import HEADER, Mailboxes, write
+from situations import with_fact
 
 from mailha.check import mailboxes as findings
 from mailha.cluster import cib
@@ -58,7 +59,7 @@ def checked(node):
     states = findings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT], unknown)
     node.answer_cib("crm_two_devices.xml")
     assert not unknown
-    return list(findings.find_problems({"alice": states}))
+    return list(findings.find_problems(with_fact("mailboxes", {"alice": states})))
 
 
 def drop_carl(node):

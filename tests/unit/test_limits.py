@@ -13,7 +13,6 @@ from test_site_accounts import Node, follow
 from test_task_setup import SETUP, assert_is_single, two_machines
 
 from mailha.check import collecting, logins
-from mailha.check.node import Facts
 from mailha.products.cyrus import users as cyrus
 from mailha.products.cyrus.mailboxes import MailboxList
 from mailha.products.product import Accounts
@@ -38,9 +37,8 @@ def test_large_account_files_are_read(alice):
     alice.append("/etc/shadow", passwd(16000))
     assert references.References(alice.machine, Mock()).job().variables["HOME"] == "/root"
     assert len(logins.collect(alice.machine, [Accounts(system=True)]).numbers) == 16000
-    facts = Facts("alice", 0)
-    collecting._add_users(alice.machine, [Mock(users=["cyrus"], any_uid=False)], facts)
-    assert facts.users == {"cyrus": "110:8"}
+    here = Mock(machine=alice.machine, products=[Mock(users=["cyrus"], any_uid=False)])
+    assert collecting.users(here) == {"cyrus": "110:8"}
 
 
 def test_many_configuration_files_do_not_end_the_search(alice, monkeypatch):

@@ -5,6 +5,7 @@ import pytest
 from fake_machine import FakeMachine
 from fake_pair import interrupted, serving_pair
 from fake_pair.releases import offer_next_release
+from situations import with_fact
 
 from mailha.check import link_check
 from mailha.check.link_check import ABSENT, HOLD, OFF, ON
@@ -34,7 +35,8 @@ def levels(defaults, value="", start="", monitor="", server="dovecot"):
 <op id="d" name="monitor" interval="10s">{pairs(monitor)}</op></operations></primitive>
 <primitive id="mail" class="ocf" provider="mailha" type="{server}"/></resources></configuration>"""
     by_node = dict(zip(("alice", "bob"), defaults))
-    return [found.level for found in link_check.find_problems(cib.parse(text.encode()), by_node)]
+    situation = with_fact("link_check", by_node, cib.parse(text.encode()))
+    return [found.level for found in link_check.find_problems(situation)]
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from fake_agent_machine import run_agents_on
 from fake_machine import FakeMachine
 from mariadb_programs import set_default_directory
 from test_mariadb_agent import Node, answer_settings
+from situations import with_fact
 
 from mailha.check import settings
 from mailha.cluster import boot, cib
@@ -44,7 +45,7 @@ def configure(machine, disk=OLD, server=SERVER, printed=""):
 def findings(machine, running):
     dangers = settings.collect(machine, running, [PRODUCT], unknown := [])
     assert not unknown
-    return list(settings.find_problems({"alice": dangers}))
+    return list(settings.find_problems(with_fact("dangers", {"alice": dangers})))
 
 
 @pytest.mark.parametrize("program", durability.SERVER_PROGRAMS)

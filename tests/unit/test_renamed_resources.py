@@ -6,6 +6,7 @@ import errno
 import pytest
 from fake_machine import FakeUnit, Program
 from guard_node import GuardNode
+from situations import with_fact
 
 from mailha.agent import loading, run
 from mailha.check import orphans
@@ -127,7 +128,7 @@ def test_old_record_without_a_process_does_not_open_the_guards_on_the_standby(no
 def test_check_is_not_green_while_a_deleted_resource_keeps_running(node):
     def findings():
         found = orphans.collect(node.machine, cib.parse(node.pacemaker.configuration))
-        return list(orphans.find_problems({"alice": found}))
+        return list(orphans.find_problems(with_fact("orphans", {"alice": found})))
 
     node.started().pacemaker.define(node.resource)
     assert findings() == []

@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 from configurations import configuration
 from fake_machine import FakeMachine
+from situations import with_fact
 
 import sample_sites
 from mailha.check import site as check
@@ -406,7 +407,7 @@ def active(server, monkeypatch):
 def findings(node, **others):
     facts = check.collect(node.machine, cib.parse(configuration()), "bob", [])
     return [(finding.check, finding.found)
-            for finding in check.find_problems({"bob": facts, **others})]
+            for finding in check.find_problems(with_fact("site", {"bob": facts, **others}))]
 
 
 def test_check_ignores_ordinary_changes(active):

@@ -51,7 +51,7 @@ def reported(pair):
         text = Facts("", 0, needs=found).to_json()
         assert "s3cret" not in text and '"sudo"' not in text, "1.3 reads its own format there"
         facts[machine.name] = machine.facts["needs"] = parse(text).needs
-    findings = list(needs.find_problems(facts, ["alice"], []))
+    findings = list(needs.compare(facts, ["alice"], []))
     assert not readiness(findings, "bob").switchover
     return [(finding.check, finding.level, finding.node) for finding in findings]
 

@@ -20,6 +20,7 @@ from test_site_accounts import Node
 
 from mailha.agent.declaration import Call
 from mailha.check import nodes
+from mailha.check.cluster import without_cluster
 from mailha.check.node import Facts, parse
 from mailha.cluster import cib, pacemaker
 from mailha.common import errors
@@ -396,7 +397,8 @@ def test_newer_files_do_not_block_the_switchover_as_differences():
     record = outdated.Outdated("bob", 0.0, paths=[USERS, "/etc/passwd"])
     alice = Facts("alice", 0.0, files={USERS: "1 1"}, outdated={RESOURCE: record})
     facts = {"alice": parse(alice.to_json()), "bob": Facts("bob", 0.0, files={USERS: "2 2"})}
-    findings = [*nodes.differences(facts), Finding(catalog.USER_MISSING, WARNING, "", "", "")]
+    differences = nodes.find_differing_files(without_cluster(list(facts.values())))
+    findings = [*differences, Finding(catalog.USER_MISSING, WARNING, "", "", "")]
     assert nodes.without_newer_accounts(findings, facts) == []
 
 

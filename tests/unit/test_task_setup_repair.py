@@ -7,8 +7,9 @@ import pytest
 from fake_pair import serving_pair
 from fake_pair.program_settings import ADJUSTED
 
-from mailha.check import nodes, ports, requirements, safety, standby
+from mailha.check import ports, requirements, rules, safety, standby
 from mailha.check import site as site_check
+from mailha.check.cluster import without_cluster
 from mailha.check.node import Facts
 from mailha.check.site import SiteFacts
 from mailha.findings.effects import Takeover
@@ -180,7 +181,7 @@ def test_address_that_was_changed_by_hand_is_work_for_setup():
 def test_leftover_of_a_reinstalled_package_is_no_difference():
     files = {"/etc/dovecot/conf.d/90-sieve.conf.ucf-dist": "1 1"}
     facts = {"alice": Facts("alice", 0), "bob": Facts("bob", 0, files=files)}
-    assert not list(nodes.differences(facts))
+    assert not list(rules.apply(without_cluster(list(facts.values())), rules.WITHOUT_CLUSTER))
 
 
 def test_each_requirement_has_a_repair():
@@ -232,5 +233,5 @@ def test_standby_that_closes_a_mail_port_does_not_count_as_ready(port, active, v
         "alice": ports.PortFacts([port], [port], {"192.0.2.1": []}),
         "bob": ports.PortFacts([port], [], {"192.0.2.1": [port]}),
     }
-    [finding] = ports.find_problems(facts, [active])
+    [finding] = ports.compare(facts, [active])
     assert readiness([finding], None).verdict is Takeover[verdict]

@@ -13,7 +13,7 @@ from fake_machine import FakeMachine, FakeUnit
 from fake_pair import FakePair
 from test_cluster_drbd_handler import SUSPENDED, Cluster
 
-from mailha.check import collecting, local_mail, sbd, settings
+from mailha.check import local_mail, rules, sbd, settings
 from mailha.cluster import boot_order, drbd_handler, mirrors, pacemaker, watchdog
 from mailha.cluster.update_labels import KNOWN_USERS
 from mailha.common import errors
@@ -59,7 +59,7 @@ def test_unreadable_queue_of_the_standby_is_reported(monkeypatch):
     machine = FakeMachine()
     machine.files.put(programs.STANDBY_POSTFIX_FILE, b"")
     monkeypatch.setattr(local_mail.queue_files, "count", count)
-    assert "/var/spool/postfix" in collecting.collect(machine, None, "bob", "1").unknown[0]
+    assert "/var/spool/postfix" in rules.collect(machine, None, "bob").unknown[0]
 
 
 @pytest.mark.parametrize("code, state", [(0, "warning"), (69, "unknown")])

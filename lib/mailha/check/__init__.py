@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The rules of `mailha check`, which test whether the cluster is safe. They change nothing.
 
-safety          collects the facts and applies all rules
+rules           the table of all facts and rules
+safety          asks the cluster and the other nodes, and applies the table
 node, collecting                    the facts about one node: mounts, units, versions, files
 cluster         the state of Pacemaker and Corosync, with the facts of all nodes
 services, outages, maintenance      resources that are not running, and why
@@ -9,7 +10,7 @@ fencing, power, reboot              fencing devices
 sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
 disks, space, addresses             disks and floating addresses
 disk_access, shared_disks           whether each node can read the shared disk
-promotion, old_copies               whether DRBD would refuse an old copy, and allow a failover
+drbd_promotion  whether DRBD would refuse an old copy, and allow a failover
 groups          a database that can run on another node than its mail server
 hidden_mail     mail below a mount point
 nodes, site, companions, postfix    differences between the nodes

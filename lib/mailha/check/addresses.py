@@ -7,10 +7,9 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import Iterator
 
-from mailha.check import link_check, maintenance
+from mailha.check import maintenance
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
-from mailha.check.nodes import active_nodes
 from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
@@ -64,8 +63,6 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield findings about the floating addresses."""
     yield from _duplicates(situation)
     yield from _on_wrong_node(situation)
-    yield from link_check.find_problems(situation.cib, {
-        node: facts.link_check for node, facts in situation.facts.items()})
     for reason in situation.arp_errors[:1]:
         yield Finding(
             catalog.ADDRESS_UNKNOWN, NOTE,
@@ -96,7 +93,7 @@ def _on_wrong_node(situation: Situation) -> Iterator[Finding]:
     floating = dict(_floating_addresses(situation))
     for name, address in floating.items() if active and not situation.status.changing else ():
         places = situation.status.places.get(name, set())
-        if places and places.isdisjoint(active_nodes(situation)) \
+        if places and places.isdisjoint(situation.active_nodes) \
                 and on_same_node(situation.cib, name) <= floating.keys():
             yield Finding(
                 catalog.ADDRESS_APART, WARNING, f"the floating address {address} ('{name}') is on "

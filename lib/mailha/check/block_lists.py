@@ -3,18 +3,17 @@
 
 from __future__ import annotations
 
-from typing import Iterator, Mapping, Sequence
+from typing import Iterator
 
+from mailha.check.cluster import Situation
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, Finding
 from mailha.products.postfix.settings import MAIN_CF
 
 
-def find_problems(lists_by_node: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
-    """Yield a finding for each node on which Postfix rejects all mail.
-
-    lists_by_node: for each node, the block lists that report every sender as listed.
-    """
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding for each node on which a block list reports every sender as listed."""
+    lists_by_node = {node: facts.block_lists for node, facts in situation.facts.items()}
     kind = catalog.BLOCK_LIST if all(lists_by_node.values()) else catalog.BLOCK_LIST_ON_NODE
     for node, names in lists_by_node.items():
         if names:

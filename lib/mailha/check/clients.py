@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from dataclasses import dataclass, field
-from typing import Iterator, Mapping
+from typing import TYPE_CHECKING, Iterator
 
 from mailha.check.companions import BY_SETUP
 from mailha.check.site import has_site
@@ -27,6 +27,9 @@ from mailha.services.clients.connections import ClientConnection
 from mailha.services.contents import JOBS, SERVICES_AGENT
 from mailha.site.patch import order_name
 from mailha.site.render import client_resources
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 _TESTED_PORTS = (993, 143, 443, 25)
 
@@ -92,8 +95,10 @@ def holds_too_early(cib: Cib) -> bool:
     return False
 
 
-def find_problems(cib: Cib, facts: Mapping[str, ClientFacts]) -> Iterator[Finding]:
-    """Yield the notes. facts: the result of collect(), by node."""
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the notes."""
+    cib = situation.cib
+    facts = {node: own.clients for node, own in situation.facts.items()}
     if has_site(cib) and not has_resources(cib):
         yield Finding(
             catalog.CLIENTS,

@@ -7,6 +7,7 @@ import functools
 import re
 from dataclasses import dataclass, field
 from typing import Sequence
+from xml.etree.ElementTree import Element
 
 from mailha.check.node import Facts
 from mailha.check.power import PowerReading
@@ -17,6 +18,7 @@ from mailha.cluster.pacemaker import Status
 from mailha.cluster.quorum import QuorumVotes
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.products.catalog import mail_servers
 from mailha.site import service
 from mailha.site.monitor_pause import MonitorPause
 from mailha.site.replacement import Replacement
@@ -33,6 +35,7 @@ class Situation:
 
     here: the name of this node.
     facts: the facts of each node that could be queried, by name.
+    answer_times: the time on this node's clock at which each other node reported its own time.
     unresponsive: the nodes that were expected to answer and did not.
     links: the output of corosync-cfgtool.
     corosync: the contents of corosync.conf.
@@ -54,6 +57,7 @@ class Situation:
     cib: Cib
     status: Status
     facts: dict[str, Facts]
+    answer_times: dict[str, float] = field(default_factory=dict)
     unresponsive: list[str] = field(default_factory=list)
     links: str = ""
     corosync: str = ""
@@ -74,6 +78,14 @@ class Situation:
         return service.find(self.cib)
 
     @property
+    def active_nodes(self) -> set[str]:
+        """The nodes that are running a mail server. Each server may be on a different node."""
+        nodes: set[str] = set()
+        for server in mail_servers(self.cib):
+            nodes.update(self.status.places.get(server.identifier, ()))
+        return nodes
+
+    @property
     def is_pair(self) -> bool:
         """True if the cluster has two nodes and a mail server, as tasks like a takeover require."""
         return self.service is not None and len(self.status.nodes) == 2
@@ -82,6 +94,17 @@ class Situation:
     def votes(self) -> quorum.Quorum:
         """The quorum settings in corosync.conf."""
         return quorum.parse_partial(self.corosync)
+
+
+def empty_cib() -> Cib:
+    """Return the configuration for a machine that is in no cluster."""
+    return Cib(Element("configuration"))
+
+
+def without_cluster(nodes: Sequence[Facts]) -> Situation:
+    """Return the situation of machines that are in no cluster. nodes: this one first."""
+    by_name = {facts.node: facts for facts in nodes}
+    return Situation(nodes[0].node, empty_cib(), Status(Element("crm_mon")), by_name)
 
 
 def is_on(cib: Cib, name: str) -> bool:

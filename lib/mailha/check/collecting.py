@@ -1,27 +1,29 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Collect the facts about this node; see mailha.check.node."""
+"""The collectors that read several subjects, or the facts of other collectors.
+
+mailha.check.rules calls them. Each returns the value of one field of Facts.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import re
+from dataclasses import dataclass
 from fnmatch import fnmatch
 from itertools import chain
-from typing import Callable, Iterable
+from typing import Iterable
 
-from mailha.check import (certificates, clients, companions, config_sync, disk_access, firewalld,
-                          hidden_mail, link_check, local_mail, logins, mailboxes, next_start,
-                          orphans, ports, promotion, sbd, selinux, settings, site, system,
-                          watch_settings)
+from mailha.check import companions, disk_access, logins, ports, site
+from mailha.check.companions import CompanionFacts
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
                                UnitFacts, local_disks, shared_disks)
 from mailha.check.space import LOCAL_DIRECTORIES
-from mailha.cluster import boot, boot_order, disks, mirrors, stonith
+from mailha.cluster import disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
-from mailha.flow import result
 from mailha.node import drbd, mounts, routes, space, systemd
 from mailha.node.disks import device_name, error_count
 from mailha.node.machine import Machine
@@ -29,14 +31,12 @@ from mailha.node.sockets import canonical
 from mailha.pair.paths import MARKER
 from mailha.products.catalog import PRODUCTS, in_cluster
 from mailha.products.cyrus import users as cyrus
-from mailha.products.postfix import block_lists
 from mailha.products.product import ManagedResource, Product
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
 from mailha.services.release import read as read_last_run
 from mailha.site import address_files, boot_addresses, reach, service
 from mailha.site.model import backing_disks
-from mailha.site.watch_settings import LINK
 from mailha.sync.account_files import read_lines
 from mailha.sync.cluster import addresses as floating_addresses
 
@@ -50,107 +50,69 @@ FSTAB = "/etc/fstab"
 _NEEDS_MOUNT = re.compile(rb"^(Assert|Condition)PathIsMountPoint=\s*/", re.MULTILINE)
 
 
-def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts:
-    """Return the facts about this node. The `unknown` field lists checks that could not be done.
+@dataclass
+class Inspection:
+    """The input to all collectors.
 
-    cib: None if there is no cluster, in which case every known product is looked for.
-    name: the name of this node.
-    release: the version of mailha.
+    cib: an empty configuration unless has_cluster.
+    facts: what the collectors of earlier rows have found.
     """
-    facts = Facts(name, machine.clock.wall()) if cib is None \
-        else collect_quickly(machine, cib, name)
-    facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
-    with errors.recorded_in(facts.unknown):
-        facts.waiting = local_mail.collect(machine)
-    products = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
-    parts: list[Callable[[], None]] = [
-        lambda: _add_versions(machine, products, facts),
-        lambda: _add_users(machine, products, facts),
-        lambda: _add_file_digests(machine, products, facts),
-        lambda: _add_passwords(machine, cib, products, facts),
-        lambda: facts.addresses.extend(sorted(machine.sockets.local_addresses())),
-        lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
-        lambda: facts.block_lists.extend(block_lists.find_lists_rejecting_all(machine)),
-        lambda: facts.dangers.extend(settings.collect(machine, cib, products, facts.unknown)),
-        lambda: _add_logins(machine, cib, products, facts),
-        lambda: facts.boot_cycle.extend(boot_order.cycle(machine)),
-        lambda: facts.temporary_rules.extend(firewalld.temporary_rules(machine)),
-        lambda: _add_selinux(machine, facts),
-        lambda: _add_watch_settings(machine, facts),
-        lambda: _add_sbd(machine, facts)]
-    if cib is not None:
-        cluster = cib
-        parts += [lambda: _add_disks(machine, cluster, facts),
-                  lambda: _add_promotion(machine, cluster, facts),
-                  lambda: facts.hidden_mail.extend(hidden_mail.collect(machine, cluster)),
-                  lambda: _add_units(machine, cluster, facts),
-                  lambda: (_add_site if site.has_site(cluster) else _add_companions)(
-                      machine, cluster, facts),
-                  lambda: _add_last_run(machine, cluster, facts),
-                  lambda: _add_needs(machine, cluster, facts),
-                  lambda: _add_next_start(machine, cluster, facts),
-                  lambda: facts.orphans.update(orphans.collect(machine, cluster)),
-                  lambda: _add_clients(machine, cluster, facts),
-                  lambda: add_reach(machine, cluster, facts),
-                  lambda: _add_old_addresses(machine, cluster, facts),
-                  lambda: _add_boot_addresses(machine, cluster, facts),
-                  lambda: _add_system(machine, cluster, facts),
-                  lambda: _add_link_check(machine, facts),
-                  lambda: _add_sources(machine, cluster, facts),
-                  lambda: facts.mailboxes.update(
-                      mailboxes.collect(machine, cluster, products, facts.unknown))]
-    return _run_collectors(facts, parts)
 
+    machine: Machine
+    cib: Cib
+    has_cluster: bool
+    facts: Facts
 
-def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
-    """Return the facts that change from minute to minute and are quick to read."""
-    facts = Facts(name, machine.clock.wall(), has_timer=machine.files.exists(LINK),
-                  probe=result.read(machine), sync=config_sync.collect(machine, cib),
-                  outdated=config_sync.collect_outdated(machine, cib))
-    parts: list[Callable[[], None]] = [lambda: _add_space(machine, cib, facts)]
-    if any(resource.agent == mirrors.AGENT for resource in all_resources(cib)):
-        parts.append(lambda: _add_mirrors(machine, cib, facts))
-    return _run_collectors(facts, parts)
+    @functools.cached_property
+    def products(self) -> list[Product]:
+        """The products in the cluster; without a cluster, every known product."""
+        if not self.has_cluster:
+            return list(PRODUCTS)
+        return list(dict.fromkeys(in_cluster(self.cib).values()))
 
-
-def _run_collectors(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
-    """Run each collector, record its error if it fails, and return the facts."""
-    for part in parts:
-        with errors.recorded_in(facts.unknown):
-            part()
-    return facts
-
-
-def _add_watch_settings(machine: Machine, facts: Facts) -> None:
-    """Add the facts about mailha-watch.timer, including any settings that cannot work."""
-    facts.watch = watch_settings.collect(machine)
-
-
-def _add_selinux(machine: Machine, facts: Facts) -> None:
-    facts.selinux = selinux.collect(machine)
-
-
-def _add_sbd(machine: Machine, facts: Facts) -> None:
-    facts.sbd = sbd.collect(machine)
+    @property
+    def managed_units(self) -> list[str]:
+        """The units of the products in the cluster."""
+        return [unit.name for unit in chain.from_iterable(self.facts.units.values())]
 
 
 # Disks
 
-def _add_space(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the disk usage, if the cluster has a mail server."""
-    mail = service.find(cib)
+def mail_space(here: Inspection) -> list[space.Space]:
+    """Return the usage of the mail file systems that are mounted here."""
+    mail = service.find(here.cib)
     if mail is None:
-        return
-    table = mounts.mounts(machine)
+        return []
+    mounted = _mounted_directories(mail, mounts.mounts(here.machine))
+    return space.measure(here.machine, mounted, TIMEOUT) if mounted else []
+
+
+def own_space(here: Inspection) -> list[space.Space]:
+    """Return the usage of the local file systems, if the cluster has a mail server."""
+    mail = service.find(here.cib)
+    if mail is None:
+        return []
+    table = mounts.mounts(here.machine)
+    devices = [table.find(directory).device for directory in _mounted_directories(mail, table)]
+    local = [path for path in LOCAL_DIRECTORIES if table.find(path).device not in devices]
+    return space.measure(here.machine, local, TIMEOUT)
+
+
+def _mounted_directories(mail: service.MailService, table: mounts.MountTable) -> list[str]:
     # Skip a disk that is not mounted: its directory would show the usage of the root file system.
-    mounted = [directory for directory in mail.directories if directory.startswith("/")
-               and table.find(directory).device != table.find("/").device]
-    for measured in space.measure(machine, [*mounted, *LOCAL_DIRECTORIES], TIMEOUT):
-        (facts.space if measured.path in mounted else facts.own_space).append(measured)
+    return [directory for directory in mail.directories if directory.startswith("/")
+            and table.find(directory).device != table.find("/").device]
+
+
+def mail_disks(here: Inspection) -> dict[str, Disk]:
+    """Return the mount points of the cluster's disks, and any fstab lines that mount them."""
+    with errors.recorded_in(here.facts.unknown):
+        _add_disks(here.machine, here.cib, here.facts)
+    return here.facts.disks
 
 
 def _add_disks(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the mount points of the cluster's disks, and any fstab lines that mount them at boot."""
+    """Fill facts.disks step by step, so that an error leaves what is known so far."""
     device_numbers = {}
     for resource in local_disks(cib):
         device = resource.value("device")
@@ -181,20 +143,25 @@ def _add_disks(machine: Machine, cib: Cib, facts: Facts) -> None:
                 disk.access = disk_access.collect(machine, number, disk.device, facts.unknown)
 
 
-def _add_mirrors(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the sync state of each DRBD resource, and the disks that it lacks."""
-    running = drbd.status(machine, TIMEOUT)
-    facts.mirrors = {name: drbd.describe_problem(machine, mirror)
-                     for name, mirror in running.items()}
-    for resource in all_resources(cib):
-        if resource.agent == mirrors.AGENT:
-            name = resource.value("drbd_resource")
-            if lost := _lost_disks(machine, facts.node, name, running.get(name)):
-                facts.lost_disks[name] = lost
+def mirror_states(here: Inspection) -> dict[str, str]:
+    """Return the sync state of each DRBD resource."""
+    if not mirrors.resources(here.cib):
+        return {}
+    return {name: drbd.describe_problem(here.machine, mirror)
+            for name, mirror in drbd.status(here.machine, TIMEOUT).items()}
 
 
-def _add_promotion(machine: Machine, cib: Cib, facts: Facts) -> None:
-    facts.promotion = promotion.collect(machine, cib, facts.unknown)
+def lost_disks(here: Inspection) -> dict[str, LostDisks]:
+    """Return the disks that each DRBD resource lacks."""
+    troubled = [name for name in mirrors.resources(here.cib) if here.facts.mirrors.get(name) != ""]
+    if not troubled:
+        return {}
+    running = drbd.status(here.machine, TIMEOUT)
+    by_resource = {}
+    for name in troubled:
+        if lost := _lost_disks(here.machine, here.facts.node, name, running.get(name)):
+            by_resource[name] = lost
+    return by_resource
 
 
 def _lost_disks(machine: Machine, node: str, resource: str, mirror: drbd.Mirror | None
@@ -228,17 +195,21 @@ def _fstab(machine: Machine) -> list[tuple[str, str]]:
 
 # Units
 
-def _add_units(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Record whether each managed unit is running, starts at boot, or can be started by hand."""
-    managed = in_cluster(cib)
-    for resource in all_resources(cib):
+def units(here: Inspection) -> dict[str, list[UnitFacts]]:
+    """Return whether each managed unit is running, starts at boot, or can be started by hand."""
+    machine = here.machine
+    managed = in_cluster(here.cib)
+    by_resource: dict[str, list[UnitFacts]] = {}
+    for resource in all_resources(here.cib):
         if resource.identifier not in managed:
             continue
-        names = _unit_names(machine, cib, resource, managed[resource.identifier])
-        for unit in machine.systemd.units(names, timeout=TIMEOUT).values():
-            facts.units.setdefault(resource.identifier, []).append(
-                UnitFacts(unit.name, unit.load, unit.active, unit.enabled,
-                          _is_held(machine, unit, resource.identifier)))
+        with errors.recorded_in(here.facts.unknown):
+            names = _unit_names(machine, here.cib, resource, managed[resource.identifier])
+            for unit in machine.systemd.units(names, timeout=TIMEOUT).values():
+                by_resource.setdefault(resource.identifier, []).append(
+                    UnitFacts(unit.name, unit.load, unit.active, unit.enabled,
+                              _is_held(machine, unit, resource.identifier)))
+    return by_resource
 
 
 def _unit_names(machine: Machine, cib: Cib, resource: Resource, product: Product) -> list[str]:
@@ -246,8 +217,8 @@ def _unit_names(machine: Machine, cib: Cib, resource: Resource, product: Product
     if resource.agent == product.type:
         managed = ManagedResource(resource.identifier, product, cib, resource)
         services = dict.fromkeys(chain.from_iterable(managed.possible("services")))
-        units = product.units_of(machine, list(services), TIMEOUT, managed)
-        return [unit.name for unit in units.values()]
+        by_service = product.units_of(machine, list(services), TIMEOUT, managed)
+        return [unit.name for unit in by_service.values()]
     name = resource.agent.partition(":")[2]
     return [name if name.endswith(".service") else f"{name}.service"]
 
@@ -260,91 +231,93 @@ def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
         _NEEDS_MOUNT.search(machine.files.read(path)) for path in unit.files)
 
 
-def _add_companions(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the companion services, and those that the administrator wants on one node only."""
-    facts.one_node = companions.read_one_node_list(machine)
-    facts.neighbours = companions.collect(machine, cib)
-    facts.site = site.collect_by_hand(machine, cib)
+def one_node_list(here: Inspection) -> list[str]:
+    """Return the companion services that the administrator wants on one node only."""
+    return [] if site.has_site(here.cib) else companions.read_one_node_list(here.machine)
 
 
-def _add_site(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the parts of the site that do not move with the mail, and its closed ports."""
-    facts.site = site.collect(machine, cib, facts.node, facts.unknown)
-    if facts.site.digest:
-        listed = contents.read(machine)
-        facts.ports = ports.collect(
-            machine, listed, is_active=records.is_active(machine, listed.resource(SERVICES)))
+def neighbours(here: Inspection) -> dict[str, CompanionFacts] | None:
+    """Return the companion services; None if the whole site moves."""
+    return None if site.has_site(here.cib) else companions.collect(here.machine, here.cib)
 
 
-def _add_clients(machine: Machine, cib: Cib, facts: Facts) -> None:
-    facts.clients = clients.collect(machine, cib)
+def site_facts(here: Inspection) -> site.SiteFacts:
+    """Return the parts of the site that do not move with the mail."""
+    if site.has_site(here.cib):
+        return site.collect(here.machine, here.cib, here.facts.node, here.facts.unknown)
+    return site.collect_by_hand(here.machine, here.cib)
 
 
-def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the interfaces, accounts and programs. The units and files must be collected first."""
-    units = [unit.name for unit in chain.from_iterable(facts.units.values())]
-    units += companions.started_by_agents(cib)
-    facts.needs = needs.collect(machine, cib, units, facts.files)
-    if facts.needs and facts.site.digest:
-        needs.add_site(machine, cib, facts.needs)
+def closed_ports(here: Inspection) -> ports.PortFacts:
+    """Return the closed ports of a site."""
+    if not here.facts.site.digest:
+        return ports.PortFacts()
+    site_list = contents.read(here.machine)
+    is_active = records.is_active(here.machine, site_list.resource(SERVICES))
+    return ports.collect(here.machine, site_list, is_active=is_active)
 
 
-def _add_next_start(machine: Machine, cib: Cib, facts: Facts) -> None:
-    units = [unit.name for unit in chain.from_iterable(facts.units.values())]
-    facts.next_start = next_start.collect(machine, cib, units)
+def site_needs(here: Inspection) -> needs.NeedsFacts | None:
+    """Return the interfaces, accounts and programs."""
+    names = [*here.managed_units, *companions.started_by_agents(here.cib)]
+    found = needs.collect(here.machine, here.cib, names, here.facts.files)
+    if found and here.facts.site.digest:
+        with errors.recorded_in(here.facts.unknown):
+            needs.add_site(here.machine, here.cib, found)
+    return found
 
 
-def add_reach(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the paths to the site's ports, and the bans of nodes."""
-    if mail := service.find(cib):
-        facts.reach = reach.test(machine, mail, facts.node)
-    facts.banned = reach.banned_nodes(machine)
+# Addresses
+
+def port_paths(here: Inspection) -> reach.Reach:
+    """Return the paths to the site's ports."""
+    mail = service.find(here.cib)
+    return reach.test(here.machine, mail, here.facts.node) if mail else reach.Reach()
 
 
-def _add_sources(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the source addresses. They serve only a note, so an error is ignored."""
+def sources(machine: Machine, cib: Cib) -> list[str]:
+    """Return the source addresses. They serve only a note, so an error is ignored."""
     with contextlib.suppress(errors.MailhaError):
-        facts.sources = routes.own_sources(machine, list(map(canonical, floating_addresses(cib))))
+        return routes.own_sources(machine, list(map(canonical, floating_addresses(cib))))
+    return []
 
 
-def _add_boot_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
-    if mail := service.find(cib):
-        facts.boot_addresses = boot_addresses.find(machine, mail.addresses)
-
-
-def _add_system(machine: Machine, cib: Cib, facts: Facts) -> None:
-    facts.system = system.collect(machine, list(floating_addresses(cib)))
-
-
-def _add_link_check(machine: Machine, facts: Facts) -> None:
-    facts.link_check = link_check.collect(machine)
-
-
-def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the files that still contain a previous floating address."""
+def addresses_at_boot(machine: Machine, cib: Cib) -> dict[str, str]:
+    """Return the files that give the node a floating address at boot."""
     mail = service.find(cib)
-    if mail and mail.address and len(cib.members()) == 2:
-        facts.old_addresses = address_files.find_outdated_addresses(
-            machine, [canonical(address) for address in floating_addresses(cib)],
-            is_active=canonical(mail.address) in facts.addresses)
+    return boot_addresses.find(machine, mail.addresses) if mail else {}
+
+
+def old_addresses(here: Inspection) -> dict[str, str]:
+    """Return the files that still contain a previous floating address."""
+    mail = service.find(here.cib)
+    if not mail or not mail.address or len(here.cib.members()) != 2:
+        return {}
+    return address_files.find_outdated_addresses(
+        here.machine, [canonical(address) for address in floating_addresses(here.cib)],
+        is_active=canonical(mail.address) in here.facts.addresses)
 
 
 # Facts that must be equal on all nodes
 
-def _add_versions(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
-    """Add the installed version of each mail server and database."""
-    for product in products:
+def versions(here: Inspection) -> dict[str, str]:
+    """Return the installed version of each mail server and database."""
+    installed = {}
+    for product in here.products:
         try:
-            facts.versions[product.name] = str(product.installed_version(machine, TIMEOUT))
+            installed[product.name] = str(product.installed_version(here.machine, TIMEOUT))
         except errors.NotInstalled:
             pass
         except (errors.MailhaError, OSError) as error:
-            facts.versions[product.name] = UNKNOWN
-            facts.unknown.append(str(error))
+            installed[product.name] = UNKNOWN
+            here.facts.unknown.append(str(error))
+    return installed
 
 
-def _add_last_run(machine: Machine, cib: Cib, facts: Facts) -> None:
+def last_run(machine: Machine, cib: Cib) -> dict[str, str]:
+    """Return the version that the data records, for each product that runs here."""
     products = in_cluster(cib)
+    recorded = {}
     for resource in all_resources(cib):
         name = resource.identifier
         if name in products and records.is_active(machine, name):
@@ -352,32 +325,43 @@ def _add_last_run(machine: Machine, cib: Cib, facts: Facts) -> None:
             with contextlib.suppress(errors.MailhaError):       # the monitors report the disk
                 for directory in products[name].data_directories(machine, managed):
                     if record := read_last_run(machine, directory, 1.0):
-                        facts.last_run[products[name].name] = str(record.version)
+                        recorded[products[name].name] = str(record.version)
+    return recorded
 
 
-def _add_users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
-    """Add the uid, gid and groups of the users who own the data. The disk stores only the ids."""
-    owners = {user for product in products for user in product.users}
-    with_fixed_id = {user for product in products if not product.any_uid
-                     for user in product.users}
+def users(here: Inspection) -> dict[str, str]:
+    """Return the "uid:gid" of the users who own the data. The disk stores only the ids."""
+    with_fixed_id = set(chain.from_iterable(product.users for product in here.products
+                                            if not product.any_uid))
+    ids = {}
+    for line in read_lines(here.machine, "passwd"):
+        fields = line.split(":")
+        if fields[0] in with_fixed_id and len(fields) > 3:
+            ids[fields[0]] = f"{fields[2]}:{fields[3]}"
+    return ids
+
+
+def groups(here: Inspection) -> dict[str, str]:
+    """Return the groups of the users who own the data."""
+    owners = set(chain.from_iterable(product.users for product in here.products))
     memberships: dict[str, list[str]] = {}
-    for line in read_lines(machine, "passwd"):
+    for line in read_lines(here.machine, "passwd"):
         fields = line.split(":")
         if fields[0] in owners and len(fields) > 3:
             memberships[fields[0]] = []
-            if fields[0] in with_fixed_id:
-                facts.users[fields[0]] = f"{fields[2]}:{fields[3]}"
-    for line in read_lines(machine, "group"):
+    for line in read_lines(here.machine, "group"):
         fields = line.split(":")
         for user in owners.intersection(fields[-1].split(",") if len(fields) == 4 else ()):
             memberships.setdefault(user, []).append(fields[0])
-    facts.groups = {user: " ".join(sorted(names)) for user, names in memberships.items()}
+    return {user: " ".join(sorted(names)) for user, names in memberships.items()}
 
 
-def _add_file_digests(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
-    """Add a digest of each configuration file."""
-    own_names = _own_names(machine, facts.node)
-    for pattern in (stonith.COROSYNC, *(file for product in products for file in product.files)):
+def file_digests(here: Inspection) -> dict[str, str]:
+    """Return the digests of each configuration file."""
+    machine = here.machine
+    own_names = _own_names(machine, here.facts.node)
+    digests = {}
+    for pattern in chain([stonith.COROSYNC], *(product.files for product in here.products)):
         directory, _, name = pattern.rpartition("/")
         for entry in machine.files.names(directory) if "*" in name else [name]:
             if fnmatch(entry, name):
@@ -388,7 +372,8 @@ def _add_file_digests(machine: Machine, products: Iterable[Product], facts: Fact
                     continue
                 # A file may name its own node, or name the same node on both. The nodes' files
                 # therefore count as equal if either of these two digests matches.
-                facts.files[path] = f"{_digest(content, [])} {_digest(content, own_names)}"
+                digests[path] = f"{_digest(content, [])} {_digest(content, own_names)}"
+    return digests
 
 
 def _own_names(machine: Machine, node: str) -> list[str]:
@@ -415,36 +400,36 @@ def _digest(content: bytes, own_names: Iterable[str]) -> str:
 
 # Passwords
 
-def _add_logins(machine: Machine, cib: Cib | None, products: Iterable[Product],
-                facts: Facts) -> None:
-    """Add the facts that determine whether users can log in on this node."""
-    facts.logins = logins.collect(machine,
-                                  [product.accounts(machine, TIMEOUT) for product in products])
-    if cib is not None:
-        starting = [resource.identifier for resource in all_resources(cib) for product in products
-                    if product.starts and resource.agent == product.type]
-        facts.logins.on_demand = bool(starting) and not any(
-            records.is_active(machine, name) for name in starting)
+def login_facts(here: Inspection) -> logins.Logins:
+    """Return the facts that determine whether users can log in on this node."""
+    machine = here.machine
+    found = logins.collect(machine,
+                           [product.accounts(machine, TIMEOUT) for product in here.products])
+    agents = [product.type for product in here.products if product.starts]
+    starting = [resource.identifier for resource in all_resources(here.cib)
+                if resource.agent in agents]
+    found.on_demand = bool(starting) and not any(
+        records.is_active(machine, name) for name in starting)
+    return found
 
 
-def _add_passwords(machine: Machine, cib: Cib | None, products: Iterable[Product],
-                   facts: Facts) -> None:
-    """Add a summary of the password file, if it is on a local disk instead of the mail disk."""
-    if cib is not None and site.has_site(cib):
-        return          # config-sync copies the file, and setup has set a fixed realm
-    mail_disks = [resource.value("directory") for resource in disks.filesystems(cib)] if cib else []
-    file = next(filter(None, (product.accounts(machine, TIMEOUT).sasldb for product in products)),
-                "")
+def passwords(here: Inspection) -> Passwords | None:
+    """Return a summary of the password file, if it is on a local disk instead of the mail disk."""
+    if site.has_site(here.cib):
+        return None     # config-sync copies the file, and setup has set a fixed realm
+    machine = here.machine
+    directories = [resource.value("directory") for resource in disks.filesystems(here.cib)]
+    files = (product.accounts(machine, TIMEOUT).sasldb for product in here.products)
+    file = next(filter(None, files), "")
     if not file or any(file.startswith(f"{directory.rstrip('/')}/")
-                       for directory in mail_disks if directory) \
+                       for directory in directories if directory) \
             or not machine.files.exists(file):
-        return
+        return None
     entries = cyrus.list_sasldb(machine, file, TIMEOUT)
     if entries is None:
-        return
+        return None
     realms = cyrus.password_realms(entries)
-    host_realms = [realm
-                   for realm in realms if realm.partition(".")[0].lower() == facts.node.lower()]
-    facts.passwords = Passwords(file, len(realms), len(host_realms),
-                                hashlib.sha256("\n".join(sorted(entries)).encode())
-                                .hexdigest()[:16])
+    node = here.facts.node.lower()
+    host_realms = [realm for realm in realms if realm.partition(".")[0].lower() == node]
+    digest = hashlib.sha256("\n".join(sorted(entries)).encode()).hexdigest()[:16]
+    return Passwords(file, len(realms), len(host_realms), digest)

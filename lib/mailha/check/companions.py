@@ -151,8 +151,8 @@ def missing(first: Mapping[str, CompanionFacts],
     return verbs
 
 
-def find_problems(companions: Mapping[str, Mapping[str, CompanionFacts]], one_node: Collection[str],
-                  active_nodes: Collection[str], remedy: str) -> Iterator[Finding]:
+def find_missing(companions: Mapping[str, Mapping[str, CompanionFacts]], one_node: Collection[str],
+                 active_nodes: Collection[str], remedy: str) -> Iterator[Finding]:
     """Yield the services that will be missing after a failover.
 
     companions: the companion services, by node.

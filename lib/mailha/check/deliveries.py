@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from typing import Iterator, Mapping
 
+from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
-from mailha.check.site import SiteFacts, has_site
+from mailha.check.site import has_site
 from mailha.cluster.cib import Cib, Resource, all_resources, boolean
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
@@ -40,9 +41,11 @@ def unsafe_orders(cib: Cib, runs_commands: bool) -> list[Mapping[str, str]]:
     ]
 
 
-def find_problems(cib: Cib, facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
-    """Yield a finding if the MTA does not stop in time. facts: by node."""
-    if not _mtas(cib) and any(own.bypasses_server for own in facts.values()):
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding if the MTA does not stop in time."""
+    cib = situation.cib
+    sites = [facts.site for facts in situation.facts.values()]
+    if not _mtas(cib) and any(own.bypasses_server for own in sites):
         yield Finding(
             catalog.STOP_ORDER,
             WARNING,
@@ -50,7 +53,7 @@ def find_problems(cib: Cib, facts: Mapping[str, SiteFacts]) -> Iterator[Finding]
             "A switchover kills such deliveries, so mail can bounce, and the unmount can fail.",
             "call dovecot-lda with '-d USER', use LMTP, or let the cluster run the MTA",
         )
-    for order in unsafe_orders(cib, any(own.runs_commands for own in facts.values())):
+    for order in unsafe_orders(cib, any(own.runs_commands for own in sites)):
         yield Finding(
             catalog.STOP_ORDER,
             NOTE,

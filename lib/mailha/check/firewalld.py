@@ -9,8 +9,9 @@ with a source, so sources alone are only a note.
 from __future__ import annotations
 
 import os
-from typing import Iterator, Mapping, Sequence
+from typing import Iterator
 
+from mailha.check.cluster import Situation
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
@@ -42,14 +43,15 @@ def _allowed(machine: Machine, *options: str) -> Iterator[str]:
             yield f"{line.strip()} in zone {zone}"
 
 
-def find_problems(rules_by_node: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield a finding for each node with a result of temporary_rules()."""
-    for node, rules in rules_by_node.items():
+    for node, facts in situation.facts.items():
+        rules = facts.temporary_rules
         if rules:
             yield Finding(
                 catalog.FIREWALL_TEMPORARY,
                 NOTE if all(rule.startswith("source ") for rule in rules) else WARNING,
-                f"firewalld on {node} allows {join_names(list(rules))} only until a reload",
+                f"firewalld on {node} allows {join_names(rules)} only until a reload",
                 "A reload or a boot may lock out the clients, or the other node.",
                 "repeat the firewall-cmd command with --permanent",
                 node,

@@ -68,8 +68,12 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
                       active)
 
 
-def silent_standby(node: str) -> Finding:
-    """Return the warning that a standby lacks the timer that another node has."""
-    return Finding(catalog.NOT_PROBED, WARNING,
-                   f"the timer that checks mail flow is not enabled on {node}",
-                   "If the active node fails, no alert is sent.", ENABLE_TIMER_COMMAND, node)
+def find_silent_standby(situation: Situation) -> Iterator[Finding]:
+    """Yield a warning for each standby that lacks the timer that another node has."""
+    if not any(facts.has_timer for facts in situation.facts.values()):
+        return
+    for node, facts in situation.facts.items():
+        if facts.has_timer is False and node not in situation.active_nodes:
+            yield Finding(catalog.NOT_PROBED, WARNING,
+                          f"the timer that checks mail flow is not enabled on {node}",
+                          "If the active node fails, no alert is sent.", ENABLE_TIMER_COMMAND, node)

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Iterator, Mapping
+from typing import Iterator
 
+from mailha.check.cluster import Situation
+from mailha.check.site import has_site
 from mailha.cluster import disks
 from mailha.cluster.cib import Cib
 from mailha.common.errors import join_names, printable
@@ -92,16 +94,17 @@ def _files(
         yield path, f"{os.major(int(device))}:{os.minor(int(device))}", float(written)
 
 
-def find_problems(files: Mapping[str, list[str]], *, has_site: bool) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield a finding for each node with such mail.
 
-    has_site: False for a cluster that was made by hand. The files may then be an old copy.
+    In a cluster that was made by hand the files may be an old copy, so the finding is a note.
     """
-    for node, paths in files.items():
+    for node, facts in situation.facts.items():
+        paths = facts.hidden_mail
         if paths:
             yield Finding(
                 catalog.HIDDEN_MAIL,
-                WARNING if has_site else NOTE,
+                WARNING if has_site(situation.cib) else NOTE,
                 f"mail lies below a mount point on {node}'s own disk, such as {join_names(paths)}",
                 "If it was delivered while the mail disk was not mounted, its recipients lack it.",
                 f"see 'Mail below a mount point' in {SAN_MANUAL}",

@@ -8,9 +8,9 @@ switch takes the carrier from both nodes, so both are barred until their failure
 from __future__ import annotations
 
 import re
-from typing import Iterator, Mapping
+from typing import Iterator
 
-from mailha.check.cluster import is_on
+from mailha.check.cluster import Situation, is_on
 from mailha.check.companions import BY_SETUP
 from mailha.check.maintenance import MODE
 from mailha.check.site import has_site
@@ -85,11 +85,10 @@ def _are_false(values: frozenset[str | None]) -> bool:
     return all(value is not None and boolean(value) is False for value in values)
 
 
-def find_problems(cib: Cib, defaults: Mapping[str, str]) -> Iterator[Finding]:
-    """Yield a warning if an agent checks the link, and a note if it will after an upgrade.
-
-    defaults: the result of collect(), by node.
-    """
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield a warning if an agent checks the link, and a note if it will after an upgrade."""
+    cib = situation.cib
+    defaults = {node: facts.link_check for node, facts in situation.facts.items()}
     if cib.by_id(HOLD) is not None:
         found = f"mailha has not finished switching off {LINK_CHECK}"
         why = "For five minutes, Pacemaker recovers no resource. Then it may restart the mail."

@@ -7,7 +7,7 @@ import contextlib
 import glob
 import os
 from dataclasses import dataclass
-from typing import Iterator
+from typing import TYPE_CHECKING, Iterator
 
 from mailha.common import errors
 from mailha.findings import catalog
@@ -18,6 +18,9 @@ from mailha.node.machine import Machine
 from mailha.products import programs
 from mailha.products.postfix import instances, postqueue, queue_files
 from mailha.products.postfix.agent import DEFAULT_QUEUE
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 USUAL_WAIT = 60.0
 """A message may wait this many seconds for its first attempt."""
@@ -69,6 +72,13 @@ def _in_exim(machine: Machine) -> Iterator[WaitingMail]:
             for path in glob.iglob(f"{machine.root}{queue}/**/*-D", recursive=True):
                 with contextlib.suppress(FileNotFoundError):  # it has just been delivered
                     yield WaitingMail("mailha-exim", machine.clock.wall() - os.lstat(path).st_mtime)
+
+
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding for each node on which mail waits."""
+    for node, facts in situation.facts.items():
+        if facts.waiting:
+            yield finding(node, facts.waiting)
 
 
 def finding(node: str, mail: WaitingMail) -> Finding:

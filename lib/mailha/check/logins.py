@@ -6,7 +6,7 @@ from __future__ import annotations
 import hashlib
 import shlex
 from dataclasses import dataclass, field
-from typing import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Iterable, Iterator, Mapping
 
 from mailha.common.errors import join_names
 from mailha.findings import catalog
@@ -16,6 +16,9 @@ from mailha.products.cyrus import saslauthd
 from mailha.products.cyrus import users as cyrus
 from mailha.products.product import Accounts
 from mailha.sync.account_files import read_lines
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 SASLDB_TIMEOUT = 2.0
 """Timeout for listing the entries in sasldb2, in seconds."""
@@ -75,11 +78,9 @@ def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
     return facts
 
 
-def find_problems(logins: Mapping[str, Logins]) -> Iterator[Finding]:
-    """Yield the problems that prevent logins on a node.
-
-    logins: the facts, by node.
-    """
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the problems that prevent logins on a node."""
+    logins = {node: facts.logins for node, facts in situation.facts.items()}
     for node, facts in logins.items():
         if facts.silent and not facts.on_demand:
             yield Finding(

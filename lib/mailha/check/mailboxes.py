@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
-from typing import Iterable, Iterator, Mapping, Sequence
+from typing import Iterable, Iterator, Sequence
 
+from mailha.check.cluster import Situation
 from mailha.cluster.cib import Cib
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, Finding
@@ -27,13 +28,10 @@ def collect(machine: Machine, cib: Cib, products: Iterable[Product], unknown: li
     return states
 
 
-def find_problems(by_node: Mapping[str, Mapping[str, MailboxState]]) -> Iterator[Finding]:
-    """Yield findings about damaged, dropped and repaired mailboxes.
-
-    by_node: the results of collect().
-    """
-    for node, states in by_node.items():
-        for resource, state in states.items():
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield findings about damaged, dropped and repaired mailboxes."""
+    for node, facts in situation.facts.items():
+        for resource, state in facts.mailboxes.items():
             if state.closed:
                 yield Finding(catalog.CLOSED_MAILBOX, CRITICAL,
                               f"cannot open {_names(state.closed)} of '{resource}'",

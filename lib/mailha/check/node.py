@@ -13,12 +13,12 @@ from dataclasses import asdict, dataclass, field
 from mailha.check.clients import ClientFacts
 from mailha.check.companions import CompanionFacts
 from mailha.check.disk_access import DiskAccess
+from mailha.check.drbd_promotion import PromotionFacts
 from mailha.check.local_mail import WaitingMail
 from mailha.check.logins import Logins
 from mailha.check.needs.facts import NeedsFacts
 from mailha.check.next_start import StartProblem
 from mailha.check.ports import PortFacts
-from mailha.check.promotion import PromotionFacts
 from mailha.check.sbd import SbdFacts
 from mailha.check.selinux import SelinuxFacts
 from mailha.check.site import SiteFacts
@@ -123,7 +123,7 @@ class Facts:
     files: two digests for each path, one with this node's names left in and one with them masked.
     mirrors: for each DRBD resource, why another node could not take it over, or "".
     lost_disks: for each DRBD resource that lacks a disk on this node.
-    promotion: see mailha.check.promotion.
+    promotion: see mailha.check.drbd_promotion.
     hidden_mail: see mailha.check.hidden_mail.
     addresses: all addresses of the node.
     sources: the fixed addresses from which it reaches the Internet.
@@ -210,14 +210,6 @@ class Facts:
     def to_json(self) -> str:
         """Return the document that another node reads."""
         return json.dumps({"format": FORMAT, **asdict(self)}, sort_keys=True)
-
-    def quick_part(self) -> Facts:
-        """Return only the facts that collect_quickly() also collects.
-
-        lost_disks is left out, because `mailha status` learns the standby's from the comparison.
-        """
-        return Facts(self.node, self.time, mirrors=self.mirrors, has_timer=self.has_timer,
-                     probe=self.probe, space=self.space, sync=self.sync, outdated=self.outdated)
 
 
 def parse(document: str) -> Facts:

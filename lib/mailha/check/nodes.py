@@ -7,22 +7,13 @@ import fnmatch
 import shlex
 from typing import Iterable, Iterator, Mapping
 
-from mailha.check import (block_lists, certificates, companions, deliveries, flow, local_mail,
-                          logins, next_start, orphans, postfix, releases, settings, site, space,
-                          standby, watch_settings)
 from mailha.check.cluster import Situation
-from mailha.check.needs import facts as needs
 from mailha.check.node import UNKNOWN, Facts
-from mailha.cluster.cib import all_resources
+from mailha.check.releases import how_to_update
 from mailha.cluster.stonith import COROSYNC
-from mailha.cluster.update_labels import RELEASE_COMMAND, RELEASE_MANUAL, pinned_node
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
-from mailha.products.bluemind.product import PRODUCT as BLUEMIND
-from mailha.products.catalog import MAIL_SERVERS, mail_servers
 from mailha.sync.node_identity import EDITORS
-
-SAME_RELEASE = "install the same release, first on the standby"
 
 _ACCOUNT_FILES = {catalog.USER_MISSING: "/etc/passwd", catalog.USER_PASSWORD: "/etc/shadow",
                   catalog.GROUPS_DIFFER: "/etc/group"}
@@ -31,36 +22,9 @@ MAX_CLOCK_DIFFERENCE = 10.0
 """The clock difference to tolerate, in seconds. A slow SSH login can look like a smaller one."""
 
 
-def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> Iterator[Finding]:
-    """Yield the differences between the nodes of a cluster.
-
-    answer_times: the time on this node's clock when each other node reported its own time.
-    """
-    yield from releases.find_old_software(situation, _how_to_update(situation))
-    yield from differences(situation.facts, _how_to_update(situation))
-    site_facts = {node: facts.site for node, facts in situation.facts.items()}
-    yield from site.find_problems(site_facts)
-    yield from orphans.find_problems({node: facts.orphans
-                                      for node, facts in situation.facts.items()})
-    yield from deliveries.find_problems(situation.cib, site_facts)
-    if situation.is_pair:
-        yield from standby.find_problems(situation, active_nodes(situation))
-        yield from needs.find_problems(
-            {node: facts.needs for node, facts in situation.facts.items() if facts.needs},
-            active_nodes(situation), situation.facts[situation.here].groups)
-    by_node = {node: facts.neighbours for node, facts in situation.facts.items()
-               if facts.neighbours is not None}
-    one_node = {name for facts in situation.facts.values() for name in facts.one_node}
-    for finding in postfix.find_problems(situation.cib, by_node, one_node, active_nodes(situation)):
-        one_node.update(postfix.unmanaged_units(by_node[finding.node]))
-        yield finding
-    yield from companions.find_problems(
-        by_node, one_node, active_nodes(situation),
-        companions.BY_SETUP if _is_set_up(situation) else companions.BY_HAND)
-    for node, facts in situation.facts.items():
-        if facts.waiting:
-            yield local_mail.finding(node, facts.waiting)
-    for node, answer_time in answer_times.items():
+def find_wrong_clocks(situation: Situation) -> Iterator[Finding]:
+    """Yield the nodes whose clock differs from this node's."""
+    for node, answer_time in situation.answer_times.items():
         difference = abs(situation.facts[node].time - answer_time)
         if difference > MAX_CLOCK_DIFFERENCE:
             yield Finding(catalog.CLOCK, WARNING, f"the clocks of {situation.here} and {node} are "
@@ -68,56 +32,19 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
                           "Kerberos logins fail after a failover, and mail "
                           "gets wrong timestamps.",
                           "synchronise both clocks, for example with chrony")
-    yield from settings.find_problems({node: facts.dangers
-                                       for node, facts in situation.facts.items()})
-    if not (situation.service and situation.service.is_changing(situation.status)):
-        yield from next_start.find_problems(
-            situation.cib, {node: facts.next_start for node, facts in situation.facts.items()})
-    yield from space.local_disk_findings({node: facts.own_space
-                                          for node, facts in situation.facts.items()})
-    yield from watch_settings.find_problems({node: facts.watch
-                                             for node, facts in situation.facts.items()})
-    if any(facts.has_timer for facts in situation.facts.values()):
-        yield from (flow.silent_standby(node) for node, facts in situation.facts.items()
-                    if facts.has_timer is False and node not in active_nodes(situation))
+
+
+def find_unchecked(situation: Situation) -> Iterator[Finding]:
+    """Yield a note if the facts about an online node are missing."""
     missing = [node for node in situation.status.online if node not in situation.facts]
     if missing:
         yield not_compared(missing[0], "it did not answer" if missing[0] in situation.unresponsive
                            else "it is not paired, and root cannot log in with a key")
 
 
-def _is_set_up(situation: Situation) -> bool:
-    """Return True if the cluster has the resources that `mailha setup` builds on."""
-    names = {resource.identifier for resource in all_resources(situation.cib)}
-    return any({f"{product.agent.name}_ip", f"{product.agent.name}_config"} <= names
-               for product in MAIL_SERVERS)
-
-
-def active_nodes(situation: Situation) -> set[str]:
-    """Return the nodes that are running a mail server. Each server may be on a different node."""
-    return {node for server in mail_servers(situation.cib)
-            for node in situation.status.places.get(server.identifier, ())}
-
-
-def _how_to_update(situation: Situation) -> str:
-    """Return the remedy for different versions."""
-    if not (situation.is_pair and situation.service):
-        return SAME_RELEASE
-    if pinned_node(situation.cib):
-        return RELEASE_COMMAND
-    if situation.service.title == BLUEMIND.name:
-        return "follow 'Updating BlueMind' in 'man mailha-bluemind'"
-    return f"mailha update; for a new release or distribution see {RELEASE_MANUAL}"
-
-
-def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -> Iterator[Finding]:
-    """Yield the differences between nodes, which do not need to be in a cluster yet.
-
-    update_remedy: the remedy for different versions.
-    """
-    versions = list(_differing_versions(facts, update_remedy))
-    yield from versions
-    yield from _differing_users(facts)
+def find_differing_groups(situation: Situation) -> Iterator[Finding]:
+    """Yield the owners of mail data that lack a group on one node."""
+    facts = situation.facts
     for user in sorted({user for node_facts in facts.values() for user in node_facts.groups}):
         memberships = {node: set(node_facts.groups[user].split())
                        for node, node_facts in facts.items()
@@ -131,14 +58,6 @@ def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -
                     f"{node}", "After a failover, a service may be unable to open the socket or "
                     "files of another service, so mail or logins are refused.",
                     shlex.join(["usermod", "-aG", ",".join(missing), user]), node)
-    yield from _differing_files(facts, update_remedy if versions else "")
-    yield from _local_passwords(facts)
-    yield from certificates.find_problems({node: node_facts.certificates
-                                           for node, node_facts in facts.items()},
-                                          max(node_facts.time for node_facts in facts.values()))
-    yield from block_lists.find_problems({node: node_facts.block_lists
-                                          for node, node_facts in facts.items()})
-    yield from logins.find_problems({node: node_facts.logins for node, node_facts in facts.items()})
 
 
 def not_compared(node: str, reason: str) -> Finding:
@@ -149,18 +68,21 @@ def not_compared(node: str, reason: str) -> Finding:
         f"ssh {shlex.quote(node)} sudo mailha check --facts | mailha check --with -")
 
 
-def _differing_versions(facts: Mapping[str, Facts], remedy: str) -> Iterator[Finding]:
+def find_differing_versions(situation: Situation) -> Iterator[Finding]:
     """Yield the programs that have different versions, or are missing on a node."""
+    facts = situation.facts
     for name in sorted({name for report in facts.values() for name in report.versions}):
         values = {node: report.versions.get(name, "missing") for node, report in facts.items()}
         if len({*values.values()} - {UNKNOWN}) > 1:
             text = " and ".join(f"is {value} on {node}" for node, value in values.items())
             yield Finding(catalog.VERSION_DIFFERS, WARNING, f"{name} {text}",
-                          "An older release cannot open data written by a newer one.", remedy)
+                          "An older release cannot open data written by a newer one.",
+                          how_to_update(situation))
 
 
-def _differing_users(facts: Mapping[str, Facts]) -> Iterator[Finding]:
+def find_differing_users(situation: Situation) -> Iterator[Finding]:
     """Yield the owners of mail data that have different ids, or are missing on a node."""
+    facts = situation.facts
     why = "On the other node, the files on the mail disk belong to a different user."
     for user in sorted({user for report in facts.values() for user in report.users}):
         ids = {node: report.users[user] for node, report in facts.items() if user in report.users}
@@ -175,8 +97,10 @@ def _differing_users(facts: Mapping[str, Facts]) -> Iterator[Finding]:
                           "the owner of the user's files")
 
 
-def _differing_files(facts: Mapping[str, Facts], update_remedy: str) -> Iterator[Finding]:
+def find_differing_files(situation: Situation) -> Iterator[Finding]:
     """Yield the files that differ both with the nodes' own names masked and with them left in."""
+    facts = situation.facts
+    update_remedy = how_to_update(situation) if any(find_differing_versions(situation)) else ""
     paths = {path for node_facts in facts.values() for path in node_facts.files}
     paths -= _newer_on_standby(facts)
     for rule in EDITORS:        # config-sync does not copy a leftover, such as *.ucf-dist
@@ -221,8 +145,9 @@ def without_newer_accounts(findings: Iterable[Finding], facts: Mapping[str, Fact
     return [finding for finding in findings if _ACCOUNT_FILES.get(finding.kind) not in newer]
 
 
-def _local_passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:
+def find_local_passwords(situation: Situation) -> Iterator[Finding]:
     """Yield the passwords that are valid on one node only."""
+    facts = situation.facts
     digests = {node_facts.passwords.digest if node_facts.passwords else ""
                for node_facts in facts.values()}
     for node, node_facts in facts.items():

@@ -8,8 +8,9 @@ then flows, and nothing else shows that no node would start them again.
 from __future__ import annotations
 
 import shlex
-from typing import Iterator, Mapping
+from typing import Iterator
 
+from mailha.check.cluster import Situation
 from mailha.cluster.cib import Cib, all_resources, find
 from mailha.common.errors import join_names
 from mailha.findings import catalog
@@ -36,10 +37,10 @@ def collect(machine: Machine, cib: Cib) -> dict[str, list[str]]:
     return units
 
 
-def find_problems(orphans: Mapping[str, Mapping[str, list[str]]]) -> Iterator[Finding]:
-    """Yield a finding for each deleted resource. orphans: the result of collect(), by node."""
-    for node, units_by_resource in orphans.items():
-        for name, units in units_by_resource.items():
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding for each deleted resource."""
+    for node, facts in situation.facts.items():
+        for name, units in facts.orphans.items():
             # The finding names no node, because a switchover away from it is no remedy.
             yield Finding(
                 catalog.RUNS_OUTSIDE,

@@ -10,7 +10,7 @@ from __future__ import annotations
 import ipaddress
 import itertools
 from dataclasses import dataclass, field
-from typing import Collection, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Collection, Iterator, Mapping, Sequence
 
 from mailha.common import errors
 from mailha.findings import catalog
@@ -22,6 +22,9 @@ from mailha.products.postfix.listeners import SMTP_PORT
 from mailha.services.contents import Contents
 from mailha.site import closed_ports, observation, units
 from mailha.site.docker import engine
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 _NFT = ("/usr/sbin/nft", "/sbin/nft")
 
@@ -132,8 +135,14 @@ def describe(ports: Sequence[object]) -> str:
     return f"port{'s' if ports[1:] else ''} {', '.join(map(str, ports))}"
 
 
-def find_problems(facts: Mapping[str, PortFacts], active_nodes: Collection[str] = ()
-                  ) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the differences between the nodes of a cluster."""
+    by_node = {node: facts.ports for node, facts in situation.facts.items()}
+    return compare(by_node, situation.active_nodes)
+
+
+def compare(facts: Mapping[str, PortFacts], active_nodes: Collection[str] = ()
+            ) -> Iterator[Finding]:
     """Yield the differences. facts: the result of collect(), by node."""
     for node, own in facts.items():
         if own.leaks:

@@ -9,12 +9,13 @@ from __future__ import annotations
 from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.check import node
-from mailha.check.companions import BY_SETUP, CompanionFacts
+from mailha.check.cluster import Situation
+from mailha.check.companions import BY_HAND, BY_SETUP, CompanionFacts, find_missing
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
-from mailha.products.catalog import in_cluster, of_resource
+from mailha.products.catalog import MAIL_SERVERS, in_cluster, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.site.addresses import is_address
 
@@ -73,9 +74,29 @@ def unmanaged_units(companions: Mapping[str, CompanionFacts]) -> list[str]:
     return units if any(companions[name].takes_letters for name in units) else []
 
 
-def find_problems(cib: Cib, companions: Mapping[str, Mapping[str, CompanionFacts]],
-                  one_node: Collection[str],
-                  active_nodes: Collection[str]) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding if Postfix stays on its node, and the other services that a node lacks."""
+    by_node = {name: facts.neighbours for name, facts in situation.facts.items()
+               if facts.neighbours is not None}
+    one_node: set[str] = set()
+    for facts in situation.facts.values():
+        one_node.update(facts.one_node)
+    for finding in find_outside(situation.cib, by_node, one_node, situation.active_nodes):
+        one_node.update(unmanaged_units(by_node[finding.node]))
+        yield finding
+    remedy = BY_SETUP if _is_set_up(situation.cib) else BY_HAND
+    yield from find_missing(by_node, one_node, situation.active_nodes, remedy)
+
+
+def _is_set_up(cib: Cib) -> bool:
+    """Return True if the cluster has the resources that `mailha setup` builds on."""
+    names = {resource.identifier for resource in all_resources(cib)}
+    return any({f"{product.agent.name}_ip", f"{product.agent.name}_config"} <= names
+               for product in MAIL_SERVERS)
+
+
+def find_outside(cib: Cib, companions: Mapping[str, Mapping[str, CompanionFacts]],
+                 one_node: Collection[str], active_nodes: Collection[str]) -> Iterator[Finding]:
     """Yield a finding if Postfix stays on its node in a failover.
 
     A Postfix instance that only sends the node's local mail is ignored.

@@ -9,7 +9,7 @@ machine, before a real failure exposes it.
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from typing import Iterator, NamedTuple, Sequence
+from typing import TYPE_CHECKING, Iterator, NamedTuple
 
 from mailha.cluster import pacemaker, power
 from mailha.cluster.cib import Cib
@@ -22,6 +22,9 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.node.machine import Machine
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 RECHECK_DELAY = 8.0
 """Delay before a node that is reported as "off" is checked again, in seconds. The node may have
@@ -85,14 +88,15 @@ def _is_for(device: Device, node: str) -> bool:
     return device.may_fence(node) and device.node in ("", node.lower())
 
 
-def find_problems(readings: Sequence[PowerReading], here: str, status: Status) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the devices that report a running node as off, or that do not answer.
 
     A missing answer is ignored on a node that does not run the device, because many BMCs cannot be
     reached from their own machine. It is also ignored if Pacemaker already shows the device as
     failed.
     """
-    for reading in readings:
+    status = situation.status
+    for reading in situation.power:
         if not reading.is_on:
             yield Finding(
                 catalog.FENCE_POWER, CRITICAL,
@@ -101,7 +105,7 @@ def find_problems(readings: Sequence[PowerReading], here: str, status: Status) -
                 f"If the nodes lose contact, {reading.node} keeps writing to the disk that the "
                 "other node mounts.",
                 "correct its address, or its outlet or virtual machine (plug, pcmk_host_map)")
-        elif reading.failure and here in status.places.get(reading.device, ()) \
+        elif reading.failure and situation.here in status.places.get(reading.device, ()) \
                 and reading.device not in status.failed:
             yield Finding(
                 catalog.FENCE_SILENT, WARNING,

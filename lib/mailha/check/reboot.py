@@ -6,7 +6,7 @@ from __future__ import annotations
 import shlex
 from typing import Iterator
 
-from mailha.check import system, watchdog
+from mailha.check import watchdog
 from mailha.check.cluster import Situation
 from mailha.cluster import boot, resuming
 from mailha.cluster.devices import devices
@@ -19,7 +19,6 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from _missing_boot_delay(situation)
     yield from _resuming_devices(situation)
     for node, facts in situation.facts.items():
-        yield from system.findings(node, facts.system)
         if facts.boot_cycle:
             yield Finding(catalog.BOOT_CYCLE, WARNING,
                           f"the boot of {node} has an ordering cycle: {' '.join(facts.boot_cycle)}",

@@ -8,10 +8,13 @@ from typing import Iterator
 
 from mailha.check.cluster import Situation
 from mailha.cluster import update_labels
-from mailha.cluster.update_labels import RELEASE_COMMAND
+from mailha.cluster.update_labels import RELEASE_COMMAND, RELEASE_MANUAL
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.packages import Version, VersionUnreadable
+from mailha.products.bluemind.product import PRODUCT as BLUEMIND
+
+SAME_RELEASE = "install the same release, first on the standby"
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
@@ -29,7 +32,18 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             yield Finding(catalog.PACEMAKER_DIFFERS, WARNING, text, why, remedy)
 
 
-def find_old_software(situation: Situation, remedy: str) -> Iterator[Finding]:
+def how_to_update(situation: Situation) -> str:
+    """Return the remedy for different versions."""
+    if not (situation.is_pair and situation.service):
+        return SAME_RELEASE
+    if update_labels.pinned_node(situation.cib):
+        return RELEASE_COMMAND
+    if situation.service.title == BLUEMIND.name:
+        return "follow 'Updating BlueMind' in 'man mailha-bluemind'"
+    return f"mailha update; for a new release or distribution see {RELEASE_MANUAL}"
+
+
+def find_old_software(situation: Situation) -> Iterator[Finding]:
     """Yield the programs that their agents would refuse to start."""
     last_run: dict[str, str] = {}
     for facts in situation.facts.values():
@@ -39,7 +53,7 @@ def find_old_software(situation: Situation, remedy: str) -> Iterator[Finding]:
             if _is_older(version, last_run.get(name, "")):
                 text = f"{node} has {name} {version}, but {last_run[name]} has run on the data"
                 why = "The older release is not allowed to start."
-                yield Finding(catalog.VERSION_TOO_OLD, WARNING, text, why, remedy)
+                yield Finding(catalog.VERSION_TOO_OLD, WARNING, text, why, how_to_update(situation))
 
 
 def _is_older(version: str, other: str) -> bool:

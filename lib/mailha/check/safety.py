@@ -7,18 +7,13 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
-import mailha
-from mailha.check import (addresses, clients, cluster, config_sync, disks, fencing, firewalld, flow,
-                          groups, hidden_mail, mailboxes, nodes, old_copies, ports, power, reach,
-                          reboot, routed, selinux, services, shared_disks, site, space, watchdog)
+from mailha.check import addresses, cluster, config_sync, flow, nodes, power, rules, watchdog
 from mailha.check.cluster import Situation
-from mailha.check.collecting import collect, collect_quickly
 from mailha.check.node import Facts, parse
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
 from mailha.cluster import cib as cibs
 from mailha.cluster.cib import Cib, CibUnreadable, read
 from mailha.cluster.update_labels import REJOIN_REMEDY
-from mailha.cluster.device_parameters import unusable_secrets
 from mailha.cluster.devices import hidden_addresses
 from mailha.common import errors
 from mailha.findings import catalog
@@ -92,18 +87,12 @@ def local_facts(machine: Machine) -> Facts:
         cib = read(machine, QUERY_TIMEOUT)
         name = pacemaker.own_name(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
-        return collect(machine, None, os.uname().nodename.partition(".")[0], mailha.__version__)
-    facts = collect(machine, cib.on(name), name, mailha.__version__)
+        return rules.collect(machine, None, os.uname().nodename.partition(".")[0])
+    facts = rules.collect(machine, cib.on(name), name)
     config_sync.confirm(machine, facts.sync)
     facts.outdated = config_sync.collect_outdated(machine, cib)
-    _add_fence_secrets(machine, cib, facts)
     facts.time = machine.clock.wall()       # the other node compares it with its own clock
     return facts
-
-
-def _add_fence_secrets(machine: Machine, cib: Cib, facts: Facts) -> None:
-    with errors.recorded_in(facts.unknown):
-        facts.fence_secrets = unusable_secrets(machine, cib)
 
 
 def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
@@ -129,10 +118,11 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> Safet
                                    POWER_TIMEOUT if login else NAGIOS_POWER_TIMEOUT)
         foreign_owners = executor.submit(addresses.find_foreign_owners, machine,
                                          replace(situation, facts=dict(situation.facts)))
-        answer_times = _add_other_nodes(machine, situation, report) if login else {}
+        if login:
+            _add_other_nodes(machine, situation, report)
     situation.foreign_owners = foreign_owners.result()
     situation.power = readings.result()
-    _apply_rules(situation, answer_times, report)
+    _apply_rules(situation, report)
     report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
     return report
 
@@ -145,12 +135,7 @@ def read_situation(machine: Machine) -> Situation:
 
 def cluster_findings(situation: Situation) -> list[Finding]:
     """Return the findings based on Pacemaker, Corosync, the disks and the last probe."""
-    return [*flow.find_problems(situation), *watchdog.cluster_findings(situation),
-            *fencing.find_problems(situation), *routed.find_problems(situation),
-            *disks.find_problems(situation), *services.find_problems(situation),
-            *groups.find_problems(situation),
-            *space.mail_disk_findings({node: facts.space
-                                       for node, facts in situation.facts.items()})]
+    return rules.apply(situation, rules.FOR_STATUS)
 
 
 def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
@@ -160,10 +145,10 @@ def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
     """
     situation = _situation(machine, read(machine, 2 * QUERY_TIMEOUT), QUERY_TIMEOUT, quick=False)
     report = SafetyReport(situation.here)
-    _apply_rules(situation, _add_other_nodes(machine, situation, report), report)
-    quick_findings = cluster_findings(replace(situation, facts={node: facts.quick_part()
-                                                                for node,
-                                                                facts in situation.facts.items()}))
+    _add_other_nodes(machine, situation, report)
+    _apply_rules(situation, report)
+    quick_facts = {node: rules.quick_part(facts) for node, facts in situation.facts.items()}
+    quick_findings = cluster_findings(replace(situation, facts=quick_facts))
     report.findings = [finding for finding in report.findings if finding not in quick_findings]
     return report, situation
 
@@ -223,10 +208,7 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
     here = pacemaker.own_name(machine, timeout)
     cib = cib.on(here)
     status = probes.status_after_probes(machine, timeout, wait if mail_servers(cib) else 0)
-    facts = collect_quickly(machine, cib, here) if quick \
-        else collect(machine, cib, here, mailha.__version__)
-    if not quick:
-        _add_fence_secrets(machine, cib, facts)
+    facts = rules.collect(machine, cib, here, rules.FOR_STATUS if quick else rules.TABLE)
     situation = Situation(here, cib, status, {here: facts},
                           corosync=machine.files.edited_text(stonith.COROSYNC),
                           tested_devices=machine.files.edited_text(TESTED_DEVICES),
@@ -245,10 +227,8 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
     return situation
 
 
-def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyReport
-                     ) -> dict[str, float]:
-    """Add the facts from the nodes that answer. Return the local time at which each answered."""
-    answer_times = {}
+def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyReport) -> None:
+    """Add the facts from the nodes that answer."""
     others = [node for node in situation.status.online if node not in situation.facts]
     if others:
         local = situation.facts[situation.here]
@@ -257,43 +237,21 @@ def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyRepor
     for node, facts in _query_nodes(machine, others).items():
         if isinstance(facts, Facts):
             situation.facts[facts.node] = facts
-            answer_times[facts.node] = machine.clock.wall()
+            situation.answer_times[facts.node] = machine.clock.wall()
         elif facts:
             report.unknown.append(f"the facts of {node}: {facts}")
             situation.unresponsive.append(node)
-    return answer_times
 
 
-def _apply_rules(situation: Situation, answer_times: dict[str, float],
-                 report: SafetyReport) -> None:
+def _apply_rules(situation: Situation, report: SafetyReport) -> None:
     """Apply all rules, and complete the report."""
     report.situation = situation
     report.compared = [node for node in situation.facts if node != situation.here]
     report.unknown = [*situation.facts[situation.here].unknown, *report.unknown,
                       *(f"on {node}: {reason}" for node in report.compared
                         for reason in situation.facts[node].unknown)]
-    report.findings = [*cluster_findings(situation), *nodes.find_problems(situation, answer_times),
-                       *addresses.find_problems(situation), *reach.find_problems(situation),
-                       *ports.find_problems({node: facts.ports
-                                             for node, facts in situation.facts.items()},
-                                            nodes.active_nodes(situation)),
-                       *firewalld.find_problems({node: facts.temporary_rules
-                                                 for node, facts in situation.facts.items()}),
-                       *selinux.find_problems({node: facts.selinux
-                                               for node, facts in situation.facts.items()}),
-                       *power.find_problems(situation.power, situation.here, situation.status),
-                       *fencing.find_unusable_secrets(situation),
-                       *reboot.find_problems(situation), *watchdog.node_findings(situation),
-                       *clients.find_problems(situation.cib, {
-                           node: facts.clients for node, facts in situation.facts.items()}),
-                       *shared_disks.find_problems(situation),
-                       *old_copies.find_problems(situation),
-                       *hidden_mail.find_problems({node: facts.hidden_mail
-                                                   for node, facts in situation.facts.items()},
-                                                  has_site=site.has_site(situation.cib)),
-                       *mailboxes.find_problems({node: facts.mailboxes
-                                                 for node, facts in situation.facts.items()})]
-    report.findings = nodes.without_newer_accounts(report.findings, situation.facts)
+    findings = rules.apply(situation, rules.TABLE)
+    report.findings = nodes.without_newer_accounts(findings, situation.facts)
     report.has_mail, probed = situation.service is not None, flow.last_probe(situation)
     if probed:
         report.probe_state, text = probed[0].verdict()
@@ -344,10 +302,11 @@ def outside_cluster(machine: Machine, node: str) -> list[Finding]:
 def _without_cluster(machine: Machine, supplied: list[Facts]) -> SafetyReport:
     """Return the report for a node that has no cluster yet, or is currently outside it."""
     facts = local_facts(machine)
-    all_facts = {facts.node: facts, **{peer.node: peer for peer in supplied}}
-    findings = [*outside_cluster(machine, facts.node), *nodes.differences(all_facts)]
+    situation = cluster.without_cluster([facts, *supplied])
+    findings = outside_cluster(machine, facts.node)
+    findings += rules.apply(situation, rules.WITHOUT_CLUSTER)
     if facts.sbd:
         findings += watchdog.find_unused_sbd(
             watchdog.stored_cib(machine), facts.node, facts.sbd,
             quorum.parse_partial(machine.files.edited_text(stonith.COROSYNC)).two_node)
-    return SafetyReport(facts.node, findings, list(all_facts)[1:], facts.unknown)
+    return SafetyReport(facts.node, findings, list(situation.facts)[1:], facts.unknown)

@@ -12,7 +12,7 @@ import itertools
 import re
 import shlex
 from dataclasses import dataclass, field
-from typing import Iterator, Mapping
+from typing import TYPE_CHECKING, Iterator, Mapping
 
 from mailha.common.errors import join_names
 from mailha.findings import catalog
@@ -21,6 +21,9 @@ from mailha.node import selinux
 from mailha.node.machine import Machine
 from mailha.node.selinux import DISABLED, ENFORCING
 from mailha.services import contents
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 MANUAL = "/usr/share/doc/mailha/docs/selinux.md"
 
@@ -61,8 +64,9 @@ def _exposed_disks(machine: Machine, sources: Mapping[str, str]) -> list[str]:
     return sorted(disks)
 
 
-def find_problems(facts: Mapping[str, SelinuxFacts]) -> Iterator[Finding]:
-    """Yield the findings. facts: the result of collect(), by node."""
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the differences between the nodes, and the labels that restorecon would spoil."""
+    facts = {node: own.selinux for node, own in situation.facts.items()}
     known = {node: report for node, report in facts.items() if report.mode}
     for node, peer in itertools.permutations(known, 2):
         yield from _compare(node, known[node], peer, known[peer])

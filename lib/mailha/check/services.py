@@ -9,7 +9,7 @@ from typing import Iterator
 from xml.etree.ElementTree import Element
 
 from mailha.agent import next_start
-from mailha.check import maintenance, outages, parameters, releases, timeouts, watchdog
+from mailha.check import maintenance, outages, parameters, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.cluster import resuming, update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
@@ -42,12 +42,9 @@ _BAN_PREFIX, _PREFER_PREFIX = "cli-ban-", "cli-prefer-"
 def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield findings about resources, units, constraints and the cluster itself."""
     yield from _nodes(situation)
-    yield from releases.find_problems(situation)
-    yield from maintenance.find_problems(situation)
     wrong_parameters = list(parameters.find_problems(situation.cib))
     yield from wrong_parameters
     yield from parameters.find_untested(situation.cib)
-    yield from timeouts.find_problems(situation.cib, situation.status)
     yield from _resources(situation, [finding.resource for finding in wrong_parameters])
     yield from outages.find_waiting_jobs(situation)
     yield from _old_configuration(situation)

@@ -4,8 +4,9 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Iterable, Iterator, Mapping, Sequence
+from typing import Iterable, Iterator, Sequence
 
+from mailha.check.cluster import Situation
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.findings import catalog
@@ -45,11 +46,9 @@ def _programs(machine: Machine, resources: Sequence[Resource]) -> list[str]:
     return names
 
 
-def find_problems(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:
-    """Yield one finding for each dangerous setting.
-
-    dangers: the result of collect(), by node.
-    """
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield one finding for each dangerous setting."""
+    dangers = {node: facts.dangers for node, facts in situation.facts.items()}
     for setting, damage, remedy in dict.fromkeys(tuple(danger) for settings in dangers.values()
                                                  for danger in settings):
         nodes = [node

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass, field
-from typing import Iterator, Mapping
+from typing import TYPE_CHECKING, Iterator
 
 from mailha.check import requirements
 from mailha.check.companions import BY_SETUP, started_by_agents
@@ -35,6 +35,9 @@ from mailha.site import messages, originals, settings, survey, unit_guards, unit
 from mailha.site.docker import engine, limits
 from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.sync import cluster, node_identity, pause
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 MAX_LATE_FILES = 3
 
@@ -211,11 +214,9 @@ def _is_message(path: str) -> bool:
     return bool(messages.message_files(directory, [name]))
 
 
-def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
-    """Yield the parts of the site that would be missing after a failover.
-
-    facts: the result of collect(), by node.
-    """
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the parts of the site that would be missing after a failover."""
+    facts = {node: own.site for node, own in situation.facts.items()}
     if len({report.digest for report in facts.values()}) > 1:
         yield Finding(catalog.SITE_DIFFERS, WARNING, f"{contents.FILE} differs between "
                       f"{' and '.join(facts)}", "After a failover services or data are missing.",

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from typing import Iterator, Mapping, Sequence
 
+from mailha.check.cluster import Situation
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node.space import Space, format_size
@@ -31,11 +32,9 @@ def describe(space: Space) -> str:
     return f"{space.path} is {space.percent} % full, {format_size(space.free)} left"
 
 
-def mail_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
-    """Yield findings for mail file systems that are full or nearly full.
-
-    spaces: the usage of the file systems, by node.
-    """
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield findings for mail file systems that are full or nearly full."""
+    spaces = {node: facts.space for node, facts in situation.facts.items()}
     for node, space in _nearly_full(spaces):
         is_full = space.free < MIN_FREE or space.inodes and not space.free_inodes
         yield Finding(catalog.DISK_SPACE, CRITICAL if is_full else _level(space),
@@ -44,6 +43,11 @@ def mail_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Findin
                       else "When it is full, mail is refused.",
                       "enlarge the disk with 'mailha grow', or delete what is not needed; "
                       + _usage_hint(space), node)
+
+
+def find_local_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield findings for the local file systems of all nodes."""
+    return local_disk_findings({node: facts.own_space for node, facts in situation.facts.items()})
 
 
 def local_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:

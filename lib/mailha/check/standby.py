@@ -23,8 +23,11 @@ from mailha.findings.finding import WARNING, Finding
 from mailha.site.docker.engine import MAIL_PORTS
 
 
-def find_problems(situation: Situation, active_nodes: Collection[str]) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the differences between the active node and the standby of a pair."""
+    if not situation.is_pair:
+        return
+    active_nodes = situation.active_nodes
     for active, standby in permutations(situation.facts, 2):
         if active in active_nodes and standby not in active_nodes:
             used, present = situation.facts[active].site, situation.facts[standby].site

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Iterator, Sequence
+from typing import TYPE_CHECKING, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.findings import catalog
@@ -13,6 +13,9 @@ from mailha.node import cloud_init, networkd
 from mailha.node.machine import Machine
 from mailha.site import kernel_modules
 from mailha.sync import hosts
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 
 @dataclass
@@ -36,6 +39,12 @@ def collect(machine: Machine, floating: Sequence[str]) -> SystemFacts:
         hosts.names_lost_at_boot(machine),
         kernel_modules.boot_problems(machine),
     )
+
+
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the findings of all nodes."""
+    for node, facts in situation.facts.items():
+        yield from findings(node, facts.system)
 
 
 def findings(node: str, facts: SystemFacts) -> Iterator[Finding]:

@@ -11,11 +11,11 @@ import contextlib
 import math
 from typing import Iterator
 
+from mailha.check.cluster import Situation
 from mailha.agent import loading
 from mailha.agent.values import Invalid, Seconds
 from mailha.check.parameters import is_checked
-from mailha.cluster.cib import Cib, Resource, all_resources
-from mailha.cluster.pacemaker import Status
+from mailha.cluster.cib import Resource, all_resources
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 
@@ -31,9 +31,10 @@ _DAMAGE = {
 }
 
 
-def find_problems(cib: Cib, status: Status) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield each timeout that is very short, or that the last such operation would have missed."""
-    for resource in filter(is_checked, all_resources(cib)):
+    status = situation.status
+    for resource in filter(is_checked, all_resources(situation.cib)):
         name = resource.identifier
         for action, damage in _DAMAGE.items():
             timeout, last = _shortest_timeout(resource, action), status.duration(name, action)

@@ -8,7 +8,7 @@ import hashlib
 import os
 import stat
 from dataclasses import dataclass, field
-from typing import Iterator, Mapping
+from typing import TYPE_CHECKING, Iterator, Mapping
 
 from mailha.alerts import delivery
 from mailha.common import errors
@@ -18,6 +18,9 @@ from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
 from mailha.site.history import BackupResult, Failover
 from mailha.site.watch_settings import WatchSettings
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 
 @dataclass
@@ -70,6 +73,11 @@ def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed
                 and os.stat(machine.root + watch_settings.FILE).st_mode & stat.S_IROTH:
             yield errors.Failed(f"every user can read the passwords in {watch_settings.FILE}",
                                 remedy=f"chmod 600 {watch_settings.FILE}")
+
+
+def find_on_all_nodes(situation: Situation) -> Iterator[Finding]:
+    """Yield the findings about the settings of all nodes."""
+    return find_problems({node: facts.watch for node, facts in situation.facts.items()})
 
 
 def find_problems(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:

@@ -14,10 +14,13 @@ import json
 from fake_pair.pacemaker import pause_of
 from fake_pair.registry import on, program, replaces
 
-from mailha.check import collecting, watch_settings
-from mailha.cluster import boot
+from mailha.check import rules
+from mailha.check.rules import collect as collect_really
 from mailha.flow.result import CRITICAL, MESSAGE, OK, SMTP, Outcome
 from mailha.node.space import Space
+
+REAL_FACTS = ("reach", "banned", "boot_delay", "watch", "fence_secrets")
+"""The facts that the real collectors read from a fake machine, besides those of `mailha status`."""
 
 
 @on("new")
@@ -41,16 +44,13 @@ class Probe:
         return json.dumps(dataclasses.asdict(self._result)).encode()
 
 
-@replaces("mailha.check.safety.collect")
-def collect(machine, cib, name, release):
-    if cib is None:
-        facts = collecting.Facts(name, machine.clock.wall())
-    else:
-        facts = collecting.collect_quickly(machine, cib, name)
-        collecting.add_reach(machine, cib, facts)
-    facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
+@replaces("mailha.check.rules.collect")
+def collect(machine, cib, node, rows=rules.TABLE):
+    if rows is rules.FOR_STATUS:
+        return collect_really(machine, cib, node, rows)
+    rows = [row for row in rows if row in rules.FOR_STATUS or row.key in REAL_FACTS]
+    facts = collect_really(machine, cib, node, rows)
     facts.addresses = sorted(machine.sockets.addresses)
-    facts.watch = watch_settings.collect(machine)
     return dataclasses.replace(facts, **machine.facts)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from itertools import permutations
-from typing import Collection, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Collection, Iterable, Iterator, Mapping
 
 from mailha.check.needs import accounts, interfaces, paths, programs, resolver, sources, sudo
 from mailha.check.needs.accounts import AccountFacts
@@ -20,6 +20,9 @@ from mailha.findings.finding import Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
 from mailha.services import contents
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 
 @dataclass
@@ -67,8 +70,15 @@ def add_site(machine: Machine, cib: Cib, facts: NeedsFacts) -> None:
     facts.paths = replace(search.named(), changed=search.changed())
 
 
-def find_problems(facts: Mapping[str, NeedsFacts], active_nodes: Collection[str],
-                  compared_users: Collection[str]) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield what the active node of a pair uses and the standby lacks."""
+    if situation.is_pair:
+        facts = {node: own.needs for node, own in situation.facts.items() if own.needs}
+        yield from compare(facts, situation.active_nodes, situation.facts[situation.here].groups)
+
+
+def compare(facts: Mapping[str, NeedsFacts], active_nodes: Collection[str],
+            compared_users: Collection[str]) -> Iterator[Finding]:
     """Yield what an active node uses and the other node lacks.
 
     compared_users: the users whose ids and groups other rules compare.

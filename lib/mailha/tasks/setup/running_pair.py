@@ -13,7 +13,7 @@ from typing import NamedTuple, Sequence
 from mailha.check import safety
 from mailha.check.companions import ONE_NODE_FILE
 from mailha.check.node import parse
-from mailha.check.postfix import find_problems
+from mailha.check.postfix import find_outside
 from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.console.questions import Questions
@@ -225,7 +225,7 @@ def _has_postfix_outside(pair: Pair) -> bool:
     """Return True if `mailha check` would report that Postfix does not move with the mail."""
     reports = [parse(node.run(["mailha", "check", "--facts"])) for node in pair.nodes]
     active, standby = reports
-    problems = find_problems(
+    problems = find_outside(
         Cluster(pair.active).configuration(),
         {report.node: report.neighbours or {} for report in reports},
         {*active.one_node, *standby.one_node},

@@ -48,8 +48,7 @@ class CompareFirewalls(Uncommitted):
             for node in self.pair.nodes
         }
         remarks += [
-            f"warning: {finding.found}; {finding.remedy}"
-            for finding in port_check.find_problems(facts)
+            f"warning: {finding.found}; {finding.remedy}" for finding in port_check.compare(facts)
         ]
         return "\n".join(remarks)
 

@@ -13,7 +13,7 @@ from fake_machine import FakeMachine
 from fake_pair import serving_pair
 from test_check import MAIL, facts, primitive, situation
 
-from mailha.check import old_copies, promotion, safety
+from mailha.check import drbd_promotion, safety
 from mailha.check.sbd import SbdFacts
 from mailha.cluster import cib
 from mailha.findings.effects import Takeover
@@ -59,16 +59,16 @@ def alice():
 
 def configure(machine, common, own):
     dump = DUMP.format(common=common, own=own)
-    machine.children.answer(promotion.CONFIGURATION, stdout=dump.encode())
+    machine.children.answer(drbd_promotion.CONFIGURATION, stdout=dump.encode())
 
 
 def findings(machine, state=None):
     """Return the findings of a pair whose standby is this machine."""
     state = state or situation(MAIL + MIRROR)
     unknown = []
-    state.facts["alice"].promotion = promotion.collect(machine, state.cib, unknown)
+    state.facts["alice"].promotion = drbd_promotion.collect(machine, state.cib, unknown)
     assert not unknown
-    return list(old_copies.find_problems(state))
+    return list(drbd_promotion.find_problems(state))
 
 
 @pytest.mark.parametrize(
