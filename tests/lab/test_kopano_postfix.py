@@ -90,6 +90,22 @@ def test_accepted_mail_is_delivered_when_kopano_is_back(node: Machine) -> None:
     assert "status=bounced" not in log(node)
 
 
+@pytest.mark.parametrize("by_setup", [False, True])
+def test_setup_keeps_a_postfix_without_a_list_of_users_from_bouncing(
+        node: Machine, by_setup: bool) -> None:
+    """When its database has just died, Kopano says that the user does not exist."""
+    changes = "postconf -X virtual_mailbox_maps lmtp_reply_filter"
+    start_postfix(node, f"{changes}\n{programs.KOPANO.configure}" if by_setup else changes)
+    node.serve("server", "dagent")
+    send(node, "one@test")
+    wait_for("the first message", lambda: has(node, "one@test"))
+    node.kill_database()
+    send(node, "two@test")
+    wait_for("the attempt", lambda: log(node).count("status=") > 1)
+    assert ("status=bounced" not in log(node)) == by_setup
+    assert ("450 4.1.1 User does not exist" in log(node)) == by_setup
+
+
 @pytest.mark.parametrize("awaited", ["new@test", pytest.param("0@test", marks=pytest.mark.weekly)])
 def test_delivery_resumes_promptly_after_kopano_outage(node: Machine, awaited: str) -> None:
     """With Postfix's defaults, a few refused connections delay all mail for five minutes."""

@@ -218,16 +218,18 @@ END
 )
 
 
-def _defer_unknown_recipients(server: str, reply_code: str) -> Setting:
-    """Return the setting that makes Postfix defer a message if LMTP does not find its recipient."""
+def _defer_unknown_recipients(server: str, reply_code: str, parameter: str) -> Setting:
+    """Return the setting that makes Postfix defer a message if LMTP does not find its recipient.
+
+    parameter: the setting applies only if this parameter of Postfix has a value.
+    """
     table = f"/etc/postfix/{server}-replies"
     return Setting(
         f"{server}-replies",
         Loss.HARMFUL,
         "While the user database is down, mail for existing users bounces.",
         find=f"""\
-# Postfix can treat the reply as temporary only if it has its own list of users.
-if [ "$(postconf -h virtual_mailbox_maps 2>/dev/null)" ]; then
+if [ "$(postconf -h {parameter} 2>/dev/null)" ]; then
     case $(postconf -n lmtp_reply_filter) in
     '') lacks /etc/postfix/main.cf lmtp_reply_filter=regexp:{table} ;;
     *regexp:{table}) [ -e {table} ] || lacks /etc/postfix {server}-replies ;;
@@ -243,7 +245,8 @@ DOVECOT = Program(
     agent="dovecot_imapd",
     files=(*POSTFIX_FILES, "/etc/postfix/dovecot-replies"),
     settings=[
-        _defer_unknown_recipients("dovecot", "550"),
+        # Dovecot reports an outage with 451. Postfix's own list also exposes an emptied user file.
+        _defer_unknown_recipients("dovecot", "550", "virtual_mailbox_maps"),
         Setting(
             "dovecot-sasl",
             Loss.MINOR,
@@ -261,6 +264,7 @@ DOVECOT = Program(
 KOPANO = Program(
     agent="kopano_services",
     files=(*POSTFIX_FILES, "/etc/postfix/kopano-replies"),
-    settings=[_defer_unknown_recipients("kopano", "503")],
+    # Kopano calls each user unknown when its database has just gone down, so any Postfix needs it.
+    settings=[_defer_unknown_recipients("kopano", "503", "mail_version")],
     reload=RELOAD_POSTFIX,
 )
