@@ -42,6 +42,7 @@ OWN_DIRECTORIES = {
     "mailha",
     "needrestart",
     "bash-completion",
+    "multi-user.target.d",
     "sbd.service.d",
     "resource-agents-deps.target.d",
 }

@@ -12,7 +12,17 @@ from sync_node import RESOURCE, call
 from test_sync_newest import USERS, Pair, reboot, roll_back
 
 from mailha.cluster import cib
-from mailha.sync import catching_up, control, deferral, freshness, generation, outdated, sent_mark
+from mailha.node.commands import ChildResult
+from mailha.sync import (
+    catching_up,
+    control,
+    deferral,
+    freshness,
+    generation,
+    outdated,
+    sending,
+    sent_mark,
+)
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.settings import SyncSettings
 from mailha.sync.source import SyncSource
@@ -97,6 +107,15 @@ def test_mark_on_drbd_proves_nothing(pair, monkeypatch):
     mirrored = test_sync_newest.CIB.replace(b"</resources>", DRBD.encode())
     monkeypatch.setattr(cib, "read", lambda *_: cib.parse(mirrored))
     assert pair.defers(pair.bob)
+
+
+def test_crash_before_the_mark_was_written_defers(pair):
+    pair.mark()
+    pair.alice.append(USERS, "carla")
+    pair.source.drain()
+    announced = f'value="{sending.backlog(pair.replica)}"'.encode()
+    pair.bob.machine.children.run = lambda *_, **__: ChildResult(0, announced)
+    assert "it was offline" in pair.start(pair.bob, alone=True)
 
 
 def test_mark_does_not_cover_a_snapshot(pair):

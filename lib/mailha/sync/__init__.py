@@ -31,7 +31,8 @@ pairing, peers                the key exchange and the list of peers
 generation                    which node may send
 catching_up, freshness        profile=site: a starting node first gets its peer's unsent changes
 outdated, deferral            the record of an old configuration, and the mail that waits for it
-sent_mark                     the proof on the mail disk that a node has missed nothing
+sent_mark                     the sender's proof that a node has missed nothing
+standby                       the deferral for an MTA that runs outside the cluster
 snapshots                     recognize a sender that was restored from a snapshot
 receiving, installing         the receiver
 safe_paths, empty_copies      file operations that do not follow symbolic links

@@ -35,7 +35,7 @@ from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.services import contents
 from mailha.sync import (accounts, control, deferral, freshness, hooks, selection, sent_mark,
-                         settings)
+                         settings, standby)
 from mailha.sync.cluster import NONE, delete_attributes, settings_of
 from mailha.sync.generation import SyncState, increment_in_cluster, increment_in_file
 from mailha.sync.profiles import PROFILES, SITE
@@ -299,6 +299,7 @@ def monitor(call: Call, machine: Machine) -> None:
         _link_disk(call, machine)
         # The sender also makes a record, when a returned peer has newer files.
         deferral.begin_if_outdated(machine, call.resource, call.log.warning)
+        standby.start_watch(machine, call.log.warning)
     if code != errors.SUCCESS:
         raise errors.Degraded(reason)
 

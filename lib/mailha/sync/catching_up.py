@@ -33,6 +33,7 @@ from mailha.sync import (
     snapshots,
 )
 from mailha.sync.comparing import LEFT_ALONE
+from mailha.sync.freshness import MAX_FAILOVER_TIME
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.link import PeerLink, SyncRequest, within
 from mailha.sync.manifest import Manifest
@@ -46,9 +47,6 @@ PEER_TIMEOUT = 20.0
 
 HOOKS_TIMEOUT = 10.0
 QUERY_TIMEOUT = 5.0
-
-MAX_FAILOVER_TIME = 600.0
-"""If the peer is lost, a comparison within this many seconds shows that nothing is missing."""
 
 
 def catch_up(machine: Machine, node: str, warn: Callable[[str], None]) -> None:
@@ -121,6 +119,8 @@ def _is_current(
     newest = generation.newest(machine, configuration, resource, QUERY_TIMEOUT)
     if newest <= state.generation and (state.node == node or was_just_compared):
         return True
+    if freshness.backlog(machine, node) == freshness.IN_TRANSIT:
+        return False  # the sender may have crashed before it could write the mark
     return sent_mark.proves_current(machine, configuration, resource, newest, QUERY_TIMEOUT)
 
 

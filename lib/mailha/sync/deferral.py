@@ -4,7 +4,7 @@
 mailha-deferral.service keeps the deferral up, and exits when mailha.sync.outdated has no record
 any more and no user is missing. It changes nothing in /etc: a changed file would count as this
 node's newer version, and would replace the peer's. Everything is in /run, so each start of the mail
-requests it again.
+requests it again. For an MTA outside the cluster, mailha.sync.standby decides too.
 
 Postfix gets soft_bounce from mailha.products.postfix.soft_bounce. Exim's configuration tests FLAG.
 """
@@ -81,6 +81,7 @@ def withdraw(machine: Machine, resource: str) -> None:
 
 def activate(machine: Machine) -> None:
     """Make Exim defer, and the reports say so. Raises errors.Failed."""
+    machine.files.make_directory(DIRECTORY)
     machine.files.write_atomic(FLAG, b"")
 
 

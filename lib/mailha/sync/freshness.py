@@ -24,11 +24,17 @@ STAMP = "/run/mailha/sync/.compared"
 MAX_AGE = 90.0
 """How long a comparison counts as current, in seconds: its interval, plus a failover."""
 
+MAX_FAILOVER_TIME = 600.0
+"""If the peer is lost, a comparison within this many seconds shows that nothing is missing."""
+
 BEHIND = "mailha-sync-behind"
-"""The private node attribute of a node that the sender could not give all changes.
+"""The private node attribute that tells a node whether the sender has changes for it.
 
 It travels by Corosync when SSH fails. It belongs to the receiver, so it outlives the sender.
 """
+
+NO_BACKLOG, IN_TRANSIT, OVERDUE = "false", "sending", "true"
+"""The values of BEHIND. IN_TRANSIT lasts from a change until its acknowledgement."""
 
 ATTRIBUTE_COMMAND = ("/usr/sbin/attrd_updater", "--name", BEHIND)
 ATTRIBUTE_TIMEOUT = 2.0
@@ -48,19 +54,34 @@ def record_comparison(machine: Machine, resource: str = "") -> None:
 
 def age(machine: Machine, node: str, resource: str = "") -> float:
     """Return the seconds since the last comparison; infinity if a change may be missing."""
+    seconds = stamp_age(machine, resource)
+    if seconds < math.inf and backlog(machine, node) == NO_BACKLOG:
+        return seconds
+    return math.inf
+
+
+def stamp_age(machine: Machine, resource: str) -> float:
+    """Return the seconds since the last comparison; infinity if there was none since the boot."""
     try:
         compared_at = float(machine.files.read(stamp(resource)))
     except (OSError, ValueError, errors.Failed):
         return math.inf
-    try:
-        query = [*ATTRIBUTE_COMMAND, "--node", node, "--query"]
-        if b'value="true"' in machine.children.run(query, timeout=ATTRIBUTE_TIMEOUT).stdout:
-            return math.inf
-    except ChildTimedOut:
-        return math.inf
-    except errors.Failed:
-        pass  # the attribute was never set
     return machine.clock.monotonic() - compared_at
+
+
+def backlog(machine: Machine, node: str) -> str:
+    """Return the value of BEHIND that the sender has last announced for a node."""
+    query = [*ATTRIBUTE_COMMAND, "--node", node, "--query"]
+    try:
+        output = os.fsdecode(machine.children.run(query, timeout=ATTRIBUTE_TIMEOUT).stdout)
+    except ChildTimedOut:
+        return OVERDUE
+    except errors.Failed:
+        return NO_BACKLOG  # the attribute was never set
+    for value in (OVERDUE, IN_TRANSIT):
+        if f'value="{value}"' in output:
+            return value
+    return NO_BACKLOG
 
 
 def assess_before_start(
@@ -90,10 +111,3 @@ def _is_received(machine: Machine, resource: str) -> bool:
         return False
     places = SyncPlaces(resource)
     return machine.files.exists(places.state) and not machine.files.exists(places.settings)
-
-
-def announce(machine: Machine, node: str, *, is_behind: bool) -> None:
-    """Tell a peer, through the cluster, whether it lacks changes."""
-    update = ["--node", node, "--private", "--update", "true" if is_behind else "false"]
-    with suppress(errors.Failed):  # the peer's stamp expires in any case
-        machine.children.run([*ATTRIBUTE_COMMAND, *update], timeout=ATTRIBUTE_TIMEOUT)

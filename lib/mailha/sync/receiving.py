@@ -27,7 +27,8 @@ from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import accounts, catching_up, freshness, outdated, pause, protocol, snapshots, ssh
+from mailha.sync import (accounts, catching_up, freshness, outdated, pause, protocol, snapshots,
+                         ssh, standby)
 from mailha.sync.comparing import AGREED, NEWER, NEWER_REASON, TreeComparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import ACCOUNTS, Hooks, run_pending
@@ -186,6 +187,7 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
         comparison = TreeComparison(machine, request, SyncState(machine, places),
                                     Manifest(machine, places))
         return {"differing": comparison.differences()}
+    standby.start_watch(machine, lambda _: None)    # each request tries again
     _admit(machine, places, request)
     with locked(machine, places):
         state = SyncState(machine, places)

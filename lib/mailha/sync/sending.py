@@ -14,16 +14,16 @@ import sys
 import time
 from contextlib import suppress
 
-from mailha.cluster import cib
+from mailha.cluster import cib, pacemaker
 from mailha.common import errors
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 from mailha.node.systemd import notify, watchdog_interval
-from mailha.sync import freshness, peers
+from mailha.sync import freshness, peers, sent_mark
 from mailha.sync.cluster import delete_attributes
 from mailha.sync.comparing import LEFT_ALONE
 from mailha.sync.control import ControlServer
-from mailha.sync.replica import Replica
+from mailha.sync.replica import IN_STEP, Replica
 from mailha.sync.reporting import LAG_THRESHOLD, SyncReport
 from mailha.sync.settings import SyncPlaces
 from mailha.sync.source import SyncSource
@@ -33,6 +33,9 @@ FLUSH_TIMEOUT = 5.0
 
 POLL_INTERVAL = 1.0
 """The interval between checks for changes to the pairing, in seconds."""
+
+TRANSIT_POLL_INTERVAL = 0.05
+"""The same while a change is on its way, so that the peer soon learns that it lacks nothing."""
 
 RESOURCE_CHECK_INTERVAL, CIB_TIMEOUT = 30.0, 2.0
 """Seconds between two checks that the cluster still has the resource, and the limit for one."""
@@ -69,6 +72,34 @@ class StopSignal:
         os.write(self._writer, b"!")
 
 
+class Announcer:
+    """Tells the peers through the cluster what they lack. That also works when SSH fails."""
+
+    def __init__(self, source: SyncSource) -> None:
+        self._source = source
+        self._shown: dict[tuple[str, str], str] = {}
+
+    def show_backlog(self, node: str, value: str) -> None:
+        """Tell a peer whether it would lack changes if it started the mail."""
+        self._set(node, freshness.BEHIND, value)
+
+    def show_mark(self) -> None:
+        """Show the mark to mailha.sync.standby. A site has no MTA on the standby."""
+        source = self._source
+        if not source.selection.site:
+            name = sent_mark.attribute(source.places.resource)
+            self._set(source.settings.node, name, source.mark.state)
+
+    def _set(self, node: str, name: str, value: str) -> None:
+        if not self._source.settings.in_cluster or self._shown.get((node, name)) == value:
+            return
+        self._shown.pop((node, name), None)
+        with suppress(errors.Failed):       # the next call tries again
+            pacemaker.set_attribute(self._source.machine, name, value,
+                                    freshness.ATTRIBUTE_TIMEOUT, node)
+            self._shown[node, name] = value
+
+
 def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
     """Send until the stop is requested. Raises errors.MailhaError if the sender cannot start."""
     lock = _lock(machine, SyncPlaces(resource))
@@ -80,7 +111,8 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         source.mark.start()
         notify("READY=1")
         next_keepalive, next_resource_check = 0.0, time.monotonic() + RESOURCE_CHECK_INTERVAL
-        announced: dict[str, bool] = {}
+        announcer = Announcer(source)
+        poll_interval = POLL_INTERVAL
         while not stopping:
             # Feed systemd's watchdog only when due, not in every pass: each message wakes systemd.
             if time.monotonic() >= next_keepalive:
@@ -96,24 +128,26 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
                     stopping.stop()
             if _pairing_signature(source) != signature:
                 signature = _restart_peer_threads(source, report)
-            select.select([source, stopping.reader], [], [], POLL_INTERVAL)
+            select.select([source, stopping.reader], [], [], poll_interval)
             source.export_accounts()
             source.drain()
+            poll_interval = POLL_INTERVAL
             for replica in report.replicas:
-                is_behind = lacks_changes(replica)
-                if announced.get(replica.node) != is_behind:
-                    announced[replica.node] = is_behind
-                    _announce(source, replica, is_behind=is_behind)
+                value = backlog(replica)
+                announcer.show_backlog(replica.node, value)
+                if value == freshness.IN_TRANSIT and replica.state == IN_STEP:
+                    poll_interval = TRANSIT_POLL_INTERVAL
                 if replica.replaced:
                     # The peer runs a newer sender, so this one was left over by a stop action that
                     # was killed. Exit, because this node receives nothing while it runs a sender.
                     print(f"WARNING: exiting, because {replica.node} is the sender now",
                           file=sys.stderr)
                     stopping.stop()
+            announcer.show_mark()
         notify("STOPPING=1")
         source.export_accounts()
         source.drain()
-        _flush(source, report)
+        _flush(source, report, announcer)
         _close_mark(source)
         server.close()
     finally:
@@ -135,6 +169,13 @@ def lacks_changes(replica: Replica) -> bool:
     if any(code not in LEFT_ALONE for code, _ in replica.problems.values()):
         return True
     return replica.age() > (0.0 if replica.trouble else LAG_THRESHOLD)
+
+
+def backlog(replica: Replica) -> str:
+    """Return the value of freshness.BEHIND for a peer."""
+    if lacks_changes(replica):
+        return freshness.OVERDUE
+    return freshness.IN_TRANSIT if replica.unsent() else freshness.NO_BACKLOG
 
 
 def _pairing_signature(source: SyncSource) -> object:
@@ -177,7 +218,7 @@ def _with_advice_for_voter(source: SyncSource, node: str, error: errors.MailhaEr
                                               "mail nodes in the parameter peers")
 
 
-def _flush(source: SyncSource, report: SyncReport) -> None:
+def _flush(source: SyncSource, report: SyncReport, announcer: Announcer) -> None:
     """Wait up to FLUSH_TIMEOUT until the reachable peers have all changes; stop the threads."""
     deadline = time.monotonic() + FLUSH_TIMEOUT
     for replica in report.replicas:
@@ -188,7 +229,9 @@ def _flush(source: SyncSource, report: SyncReport) -> None:
             print(f"WARNING: {len(paths)} changes were not sent to {replica.node}, such as "
                   f"{', '.join(paths[:5])}", file=sys.stderr)
         if paths or replica.problems or not replica.connected:
-            _announce(source, replica, is_behind=True)
+            announcer.show_backlog(replica.node, freshness.OVERDUE)
+        else:
+            announcer.show_backlog(replica.node, freshness.NO_BACKLOG)
         replica.stop()
 
 
@@ -202,12 +245,6 @@ def _close_mark(source: SyncSource) -> None:
         source.mark.close(is_shutdown=is_shutdown)
     except errors.MailhaError as error:
         print(f"WARNING: cannot mark the mail disk: {error.reason}", file=sys.stderr)
-
-
-def _announce(source: SyncSource, replica: Replica, *, is_behind: bool) -> None:
-    """Tell a peer whether it would lack changes if it started the mail."""
-    if source.settings.in_cluster:
-        freshness.announce(source.machine, replica.node, is_behind=is_behind)
 
 
 def _lock(machine: Machine, places: SyncPlaces) -> FileLock:

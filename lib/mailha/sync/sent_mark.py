@@ -8,6 +8,8 @@ release 1.5, the node stays in doubt.
 The sender must not write to the mail disk itself: a writable mount in its namespace would keep the
 disk mounted after the cluster has unmounted it. So mailha-sync-mark@RESOURCE.service copies the
 mark from /run, through the symbolic link SyncPlaces.disk.
+
+The standby cannot read that disk, so the sender also shows the mark in a private node attribute.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ import sys
 import threading
 from typing import Callable, Collection
 
-from mailha.cluster import mirrors
+from mailha.cluster import mirrors, pacemaker
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.node.files import failure
@@ -32,6 +34,8 @@ NAME = f"{generation.NAME}.sent"
 
 _SENT = re.compile(rb"format 1\ngeneration ([0-9]{1,18})\nsent revision ([0-9]{1,18})\nend\n *")
 
+_SENT_STATE = re.compile(r"sent revision ([0-9]{1,18})")
+
 SIZE = 128
 """The mark is overwritten in place, which works on a full disk. A disk writes a sector at once."""
 
@@ -41,6 +45,8 @@ SCAN_INTERVAL = 45.0
 """After this many seconds without a change or a comparison, all files are scanned."""
 
 RETRY_DELAY = 5.0
+
+QUERY_TIMEOUT = 2.0
 
 
 def link_disk(machine: Machine, places: SyncPlaces, directory: str) -> None:
@@ -72,8 +78,24 @@ def proves_current(
     match = _SENT.fullmatch(generation.read_from_disk(machine, path, timeout))
     if match is None or int(match[1]) != newest:
         return False
-    # A node that was restored from a snapshot has lost what it has acknowledged.
-    return int(match[2]) <= Manifest(machine, SyncPlaces(resource.identifier)).revision
+    return _has_revision(machine, resource.identifier, int(match[2]))
+
+
+def attribute(resource: str) -> str:
+    """Return the name of the attribute in which a resource's sender shows MarkKeeper.state."""
+    return f"mailha-sync-{resource}-mark"
+
+
+def sender_proves_current(machine: Machine, resource: str, sender: str) -> bool:
+    """Return True if this node has all changes of a running sender. Raises errors.Failed."""
+    states = pacemaker.attributes(machine, attribute(resource), QUERY_TIMEOUT)
+    match = _SENT_STATE.fullmatch(states.get(sender, ""))
+    return match is not None and _has_revision(machine, resource, int(match[1]))
+
+
+def _has_revision(machine: Machine, resource: str, revision: int) -> bool:
+    """A node that was restored from a snapshot has lost what it has acknowledged."""
+    return revision <= Manifest(machine, SyncPlaces(resource)).revision
 
 
 class MarkKeeper(threading.Thread):
@@ -81,6 +103,7 @@ class MarkKeeper(threading.Thread):
 
     number: the sender's generation.
     find_unsent: returns those paths, at or below the given ones, that differ from a manifest.
+    state: "unsent", or "sent revision NUMBER".
     """
 
     def __init__(
@@ -91,6 +114,7 @@ class MarkKeeper(threading.Thread):
         find_unsent: Callable[[Collection[str], Manifest], set[str]],
     ) -> None:
         super().__init__(name="mark", daemon=True)
+        self.state = "unsent"
         self._machine = machine
         self._places = places
         self._number = number
@@ -127,7 +151,7 @@ class MarkKeeper(threading.Thread):
     def update(self) -> None:
         """Write the mark if it has changed. Raises errors.Failed."""
         with self._update_lock:
-            if self._is_closed or not self._machine.files.exists(self._places.disk):
+            if self._is_closed:
                 return
             with self._paths_lock:
                 suspects = self._suspects
@@ -151,11 +175,12 @@ class MarkKeeper(threading.Thread):
             self.update()
         with self._update_lock:
             self._is_closed = True
-            if not is_shutdown and self._machine.files.exists(self._places.disk):
+            if not is_shutdown:
                 self._write("unsent")
 
     def _write(self, state: str) -> None:
-        if state == self._written:
+        self.state = state
+        if state == self._written or not self._machine.files.exists(self._places.disk):
             return
         self._written = None
         text = f"format 1\ngeneration {self._number}\n{state}\nend\n".ljust(SIZE)
