@@ -8,14 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from bare_machines import drill, log_in, message_arrives, set_up_unattended
+from alert_relay import AlertRelay
+from bare_machines import ADDRESS, drill, log_in, message_arrives, set_up_unattended
 from journeys import messages_to, succeed
 from mailserver.sites import FOR_SCHOOL, PASSWORD, SCHOOL
+from mirrored import task
+from recipients import reply_code
 from restoring import DIRECTORY, extract, lose_everything, save
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/upgrading.md"
+
+WATCH_CONF = "/etc/mailha/watch.conf"
 
 ADMINISTRATOR = """
 adduser --quiet --disabled-password --gecos '' admin; adduser --quiet admin sudo
@@ -116,6 +121,70 @@ def test_command_of_the_manual_adds_dirsync_to_an_older_pair(lab):
     sh(lab, "alice", command)
     assert has_dirsync()
     wait_for("Courier", lambda: subjects(lab, "carl") == ["welcome"])
+
+
+def add_user(lab, node, name, uid):
+    sh(
+        lab,
+        node,
+        f"adduser --quiet --disabled-password --gecos '' --uid {uid} {name}; "
+        f"runuser -u {name} maildirmake /home/{name}/Maildir; echo {name}:{PASSWORD} | chpasswd",
+    )
+
+
+def reply(lab, name):
+    return wait_for("a reply", lambda: reply_code(lab, ADDRESS, f"{name}@town.example"))
+
+
+def require_deferral(lab, name):
+    assert [reply(lab, user) for user in (name, "zoe", "anna")] == [451, 451, 250]
+
+
+def require_end_of_deferral(lab, name):
+    wait_for("the rejection", lambda: reply(lab, "zoe") == 550)
+    message_arrives(lab, "at last", f"{name}@town.example", name, PASSWORD)
+
+
+@pytest.mark.weekly
+def test_exim_defers_while_the_configuration_is_old(lab):
+    succeed(lab, "alice", "sync", "pause")
+    add_user(lab, "alice", "dora", 2000)
+    switchover(lab, "mail", "bob")
+    require_deferral(lab, "dora")
+    assert "[old-configuration]" in words(task(lab, "bob", "status"))
+    switchover(lab, "mail", "alice")
+    succeed(lab, "alice", "sync", "resume")
+    require_end_of_deferral(lab, "dora")
+    wait_for("the new user on the standby", lambda: succeeds(lab, "bob", "id dora"))
+
+
+@pytest.mark.weekly
+def test_conflict_of_uids_defers_mail_and_is_reported(lab):
+    problem = "lacks the user emil, and defers the mail that it would reject"
+
+    def is_alerted():
+        task(lab, "bob", "watch")
+        texts = [message.get_content() for message in relay.messages]
+        return any(problem in " ".join(text.split()) for text in texts)
+
+    sh(lab, "bob", "useradd --uid 2001 --gid users ben")
+    add_user(lab, "alice", "emil", 2001)
+    wait_for("the conflict", lambda: "usermod" in words(task(lab, "alice", "sync", "status")))
+    switchover(lab, "mail", "bob")
+    require_deferral(lab, "emil")
+    wait_for("the finding", lambda: problem in words(task(lab, "bob", "status")))
+    with AlertRelay(lab) as relay:
+        settings = f"alert-to: admin@elsewhere.example\nalert-relay: {relay.address}\n"
+        before = sh(lab, "bob", f"cat {WATCH_CONF} || :")
+        lab.copy_in("bob", WATCH_CONF, settings.encode(), 0o600)
+        wait_for("the alert", is_alerted)
+        lab.copy_in("bob", WATCH_CONF, f"{before}\n".encode(), 0o600)
+    status = words(task(lab, "bob", "status"))
+    sh(lab, "bob", "usermod -u 2002 ben")
+    require_end_of_deferral(lab, "emil")
+    wait_for("the end of the finding", lambda: problem not in words(task(lab, "bob", "status")))
+    switchover(lab, "mail", "alice")
+    assert "uid 2001 belongs to ben" in status
 
 
 def test_no_acknowledged_message_is_lost(traffic):

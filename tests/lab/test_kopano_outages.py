@@ -21,10 +21,14 @@ from failover.mail import MailSender, Smtp
 from failover.product import EXAMPLES
 from failover.products import kopano
 from failover.products.kopano import DATABASE, KOPANO, KOPANO_ADDRESS, LMTP_PORT
+from journeys import succeed
 from kopano.provision import USERS
 from kopano_faults import refuse
 from mailserver.recipe import POSTFIX
+from mirrored import task
+from recipients import reply_code
 from waiting import wait_for
+from whole_sites import sh, succeeds, words
 
 pytestmark = pytest.mark.weekly
 
@@ -49,9 +53,10 @@ chmod 666 /run/kopano/server.sock
 
 
 class KopanoWithPostfix(kopano.Kopano):
-    """The example with its Postfix, and a dagent that uses threads as Kopano 9 to 11 do."""
+    """The example with Postfix and config-sync. Its dagent uses threads as Kopano 9 to 11 do."""
 
     layers = (POSTFIX,)
+    over = ("../config-sync/kopano.crm",)
 
     def provision(self, node, disk, plan):
         layer = Path(plan.layers[-1])
@@ -78,11 +83,12 @@ def site(image):
     with keep(cluster.lab):
         cluster.up()
         view = ClusterView(cluster)
-        view.run("postfix", "start", node=view.active)
+        for node in cluster.nodes:
+            view.run("systemctl", "enable", "--now", "postfix", node=node)
         yield view
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def mail(site):
     """Send a message a second to Postfix. Afterwards all must be delivered, and none bounced."""
     node = site.active
@@ -118,7 +124,7 @@ def restarted(site, node, before):
     return {unit for unit in before if now.get(unit) != before[unit]}
 
 
-def test_a_busy_kopano_is_not_restarted(site):
+def test_a_busy_kopano_is_not_restarted(site, mail):
     node = site.active
     before = site.processes(node)
     with contextlib.ExitStack() as clients:
@@ -150,3 +156,73 @@ def test_mail_resumes_after_database_refused_connections(site, mail):
     print(f"mail flows again {time.monotonic() - begin:.0f} s after the refusal began")
     assert "cannot use database 'kopano'" in site.reasons(KOPANO, "monitor", node)
     assert site.fail_count(KOPANO, node) == 1
+
+
+def reply(lab, node, name):
+    return reply_code(lab, lab.plan.address(node), f"{name}@example.com")
+
+
+def await_reply(lab, node, name, code):
+    """Wait for a reply. A user who exists must not be rejected meanwhile."""
+    def has_arrived():
+        seen = reply(lab, node, name)
+        assert seen != 550 or code == 550
+        return seen == code
+
+    wait_for(f"the reply {code} for {name} on {node}", has_arrived)
+
+
+def add_user_during_pause(lab, node, name):
+    succeed(lab, node, "sync", "pause")
+    sh(lab, node, f"echo '{name}@example.com x' >>/etc/postfix/kopano-mailboxes; postfix reload")
+
+
+def test_standby_defers_only_while_it_lacks_a_user(site):
+    lab, node = site.lab, site.active
+    standby = site.other(node)
+    wait_for("a comparison", lambda: succeeds(lab, node, "mailha sync push"))
+    await_reply(lab, standby, "zoe", 550)
+    wait_for("the watch", lambda: succeeds(lab, standby, "systemctl is-active mailha-deferral"))
+    add_user_during_pause(lab, node, "carla")
+    wait_for("the deferral", lambda: reply(lab, standby, "carla") == 450)
+    assert reply(lab, node, "zoe") == 550
+    succeed(lab, node, "sync", "resume")
+    await_reply(lab, standby, "carla", 250)
+    await_reply(lab, standby, "zoe", 550)
+
+
+def test_standby_that_boots_defers_only_if_it_has_missed_a_user(site):
+    lab, node = site.lab, site.active
+    standby = site.other(node)
+    succeed(lab, node, "sync", "pause")
+    lab.shutdown(standby)
+    lab.poweron(standby)
+    assert wait_for("Postfix", lambda: reply(lab, standby, "zoe")) == 450
+    await_reply(lab, standby, "zoe", 550)
+    assert "restarting postfix" not in site.journal(standby, "mailha-deferral").rpartition(
+        "deferring the mail")[2]
+    add_user_during_pause(lab, node, "dora")
+    wait_for("the deferral", lambda: reply(lab, standby, "dora") == 450)
+    succeed(lab, node, "sync", "resume")
+    await_reply(lab, standby, "dora", 250)
+
+
+def test_node_that_takes_over_without_a_user_defers(site):
+    lab, newer = site.lab, site.active
+    older = site.other(newer)
+
+    def move_to(node):
+        sh(lab, node, f"crm_resource -r kopano --move -N {node}")
+        site.all_run(node)
+        sh(lab, node, "crm_resource -r kopano --clear")
+
+    add_user_during_pause(lab, newer, "emil")
+    move_to(older)
+    await_reply(lab, older, "emil", 450)
+    assert "defers the mail that it would reject" in words(task(lab, older, "status"))
+    assert reply(lab, newer, "emil") == 250
+    move_to(newer)
+    succeed(lab, newer, "sync", "resume")
+    await_reply(lab, older, "emil", 250)
+    for node in (older, newer):
+        await_reply(lab, node, "zoe", 550)

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import re
-import smtplib
 
 import pytest
 
@@ -16,9 +15,9 @@ from bare_machines import (
     set_up_unattended,
     wait_for_end_of_fencing,
 )
-from journeys import Smtp
 from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
 from mirrored import active, other, task
+from recipients import reply_code
 from twonode import package
 from waiting import wait_for
 from whole_sites import (
@@ -100,14 +99,7 @@ def wait_for_sender(lab, node):
 
 
 def reply(lab, name):
-    """Return Postfix's reply to a recipient; 0 if there is none."""
-    try:
-        with Smtp(lambda timeout: lab.connect(ADDRESS, 25, timeout)) as server:
-            server.ehlo()
-            server.mail("citizen@example.com")
-            return server.rcpt(f"{name}@shop.example")[0]
-    except (OSError, smtplib.SMTPException):
-        return 0
+    return reply_code(lab, ADDRESS, f"{name}@shop.example")
 
 
 def first_reply(lab, name):
