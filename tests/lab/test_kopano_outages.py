@@ -197,12 +197,16 @@ def test_standby_that_boots_defers_only_if_it_has_missed_a_user(site):
     succeed(lab, node, "sync", "pause")
     lab.shutdown(standby)
     lab.poweron(standby)
-    assert wait_for("Postfix", lambda: reply(lab, standby, "zoe")) == 450
     await_reply(lab, standby, "zoe", 550)
-    assert "restarting postfix" not in site.journal(standby, "mailha-deferral").rpartition(
-        "deferring the mail")[2]
+    site.all_run(node)
+    lab.shutdown(standby)
     add_user_during_pause(lab, node, "dora")
-    wait_for("the deferral", lambda: reply(lab, standby, "dora") == 450)
+    lab.poweron(standby)
+    assert wait_for("Postfix", lambda: reply(lab, standby, "dora")) == 450
+    site.all_run(node)
+    assert reply(lab, standby, "dora") == 450
+    log = sh(lab, standby, "journalctl --unit mailha-deferral")
+    assert "restarting" not in log.rpartition("deferring the mail")[2]
     succeed(lab, node, "sync", "resume")
     await_reply(lab, standby, "dora", 250)
 
