@@ -84,7 +84,7 @@ def site(image):
         cluster.up()
         view = ClusterView(cluster)
         for node in cluster.nodes:
-            view.run("systemctl", "enable", "--now", "postfix", node=node)
+            sh(cluster.lab, node, "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --now postfix")
         yield view
 
 
