@@ -169,7 +169,7 @@ def test_removed_resource_defers_nothing(cluster):
     cluster.senders = []
     assert cluster.defers()
     cluster.configuration = BY_HAND.replace(f'id="{RESOURCE}"'.encode(), b'id="other"')
-    assert not cluster.defers()
+    assert not cluster.defers() and not cluster.watches["bob"].is_needed
 
 
 @pytest.mark.parametrize("state, is_needed", [("enabled", True), ("disabled", False)])

@@ -11,7 +11,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Callable
 
-from mailha.cluster import boot, pacemaker
+from mailha.cluster import boot, cib, pacemaker
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
 from mailha.node.cgroups import default_path
@@ -69,6 +69,7 @@ class StandbyWatch:
         self._node = ""
         self._next_poll = 0.0
         self._sent_last: set[str] = set()
+        self._removed: set[str] = set()
 
     def poll(self) -> None:
         """Update the attributes, if that is due. Raises errors.Failed."""
@@ -76,8 +77,10 @@ class StandbyWatch:
             return
         self._pause(POLL_INTERVAL)
         resources = self._resources()
-        self.is_needed = bool(resources) and self._has_own_mta()
-        self.is_in_doubt = self.is_needed and any(map(self._may_be_old, resources))
+        has_mta = bool(resources) and self._has_own_mta()
+        self._removed.clear()
+        self.is_in_doubt = has_mta and any(map(self._may_be_old, resources))
+        self.is_needed = has_mta and not self._removed.issuperset(resources)
 
     def _pause(self, seconds: float) -> None:
         self._next_poll = self._machine.clock.monotonic() + seconds
@@ -130,6 +133,8 @@ class StandbyWatch:
             configuration = boot.current_or_stored_cib(self._machine, TIMEOUT)
         except errors.Failed:
             return True
+        if cib.find(configuration, resource) is None:
+            self._removed.add(resource)
         return resource in [other.identifier for other in cluster.product_resources(configuration)]
 
     def _has_missed_nothing(self, resource: str, age: float) -> bool:
