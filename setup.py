@@ -37,6 +37,7 @@ setup(
         ("lib/systemd/system", glob("units/mailha-*")),
         ("lib/systemd/system/resource-agents-deps.target.d",
          glob("units/resource-agents-deps.target.d/*")),
+        ("lib/systemd/system/multi-user.target.d", glob("units/multi-user.target.d/*")),
         ("lib/systemd/system/sbd.service.d", glob("units/sbd.service.d/*")),
         *tree("completions/*", "share/bash-completion"),
         *tree("examples/**", "share/doc/mailha"),

@@ -18,7 +18,8 @@ from sync_pair_of_nodes import RESOURCE, Nodes, SyncNode, call
 from mailha import __version__
 from mailha.check import config_sync
 from mailha.common import errors
-from mailha.sync import link, peers, protocol, replica, reporting
+from mailha.node.commands import ChildResult
+from mailha.sync import freshness, link, peers, protocol, replica, reporting, sending, sent_mark
 from mailha.sync.generation import SyncState
 from mailha.sync.manifest import Manifest
 from mailha.sync.peers import Peer
@@ -160,6 +161,8 @@ def test_attributes_return_after_pacemaker_has_lost_them(nodes: Nodes, monkeypat
     def attrd_updater(argv, **options):
         if argv[0] != "/usr/sbin/attrd_updater":
             return run(argv, **options)
+        if "--private" in argv:
+            return ChildResult(0)
         name, option, value = argv[2:5]
         if option == "-B" or attributes.get(name) != value:
             writes.append(name)
@@ -176,6 +179,37 @@ def test_attributes_return_after_pacemaker_has_lost_them(nodes: Nodes, monkeypat
         nodes.verdict()
     assert attributes[f"mailha-sync-{RESOURCE}-state"] == "bob in step"
     assert len(attributes) == 4 and writes.count(f"mailha-sync-{RESOURCE}-conflicts") == 1
+
+
+def test_peer_learns_of_a_change_before_it_arrives(nodes: Nodes, monkeypatch) -> None:
+    attributes, run, apply = {}, nodes.alice.machine.children.run, link.PeerLink.send
+
+    def attrd_updater(argv, **options):
+        if "--private" not in argv:
+            return run(argv, **options)
+        attributes[argv[2]] = argv[-1]
+        return ChildResult(0)
+
+    def shows(backlog, mark):
+        return attributes.get(freshness.BEHIND) == backlog \
+            and attributes.get(sent_mark.attribute(RESOURCE), "").startswith(mark)
+
+    def send_slowly(*arguments):
+        may_send.wait(60)
+        return apply(*arguments)
+
+    may_send = threading.Event()
+    monkeypatch.setattr(nodes.alice.machine.children, "run", attrd_updater)
+    monkeypatch.setattr(sending, "LAG_THRESHOLD", 1000.0)
+    nodes.settings["in_cluster"] = True
+    nodes.alice.write("/etc/app/users", "anna")
+    nodes.start()
+    nodes.until(lambda: shows(freshness.NO_BACKLOG, "sent"))
+    monkeypatch.setattr(link.PeerLink, "send", send_slowly)
+    nodes.alice.write("/etc/app/users", "anna carla")
+    nodes.until(lambda: shows(freshness.IN_TRANSIT, "unsent"))
+    may_send.set()
+    nodes.until(lambda: shows(freshness.NO_BACKLOG, "sent"))
 
 
 def test_newly_paired_node_is_synced_at_once(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:

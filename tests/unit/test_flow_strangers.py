@@ -107,8 +107,8 @@ def test_no_subject_changes_the_result(subject):
 OUTAGE = [queued(name, f"{name}@example.net", f"{name}@example.com", REFUSED) for name in "ab"]
 
 
-def queue_state(*messages):
-    machine, site = listing(*messages), instance()
+def queue_state(*messages, main=""):
+    machine, site = listing(*messages), instance(main)
     local, _ = queue.split(machine, site, postqueue.read(machine, site))
     return queue.evaluate(site, local, NOW).state
 
@@ -119,6 +119,13 @@ def test_no_queued_message_fakes_or_hides_an_outage(sender, users, reason):
     message = [queued("C3", sender, f"{user}@example.com", reason) for user in users]
     assert queue_state(*message) == "ok"
     assert queue_state(*message, *OUTAGE) == "critical"
+
+
+def test_wrong_addresses_are_no_outage_if_only_kopano_knows_the_users():
+    reason = "host kopano said: 450 4.1.1 User does not exist (in reply to RCPT TO command)"
+    unknown = [mail._replace(reason=reason) for mail in OUTAGE]
+    assert queue_state(*unknown) == "ok"
+    assert queue_state(*unknown, main="virtual_mailbox_maps = hash:/etc/users") == "critical"
 
 
 def test_stuck_mail_of_one_sender_is_only_a_warning():

@@ -145,7 +145,9 @@ def collect_by_hand(machine: Machine, cib: Cib) -> SiteFacts:
         rows += [programs.POSTFIX_TO_CYRUS, programs.EXIM_TO_CYRUS]
     if any(map(KOPANO.runs, active)):
         rows += [programs.POSTFIX_TO_KOPANO, programs.EXIM_TO_KOPANO]
-    if active and cluster.product_resources(cib) and has_exim:
+    senders = cluster.product_resources(cib)
+    copies_exim = any("/etc/exim" in sender.value("include") for sender in senders)
+    if active and senders and (has_exim or copies_exim):
         rows.append(programs.EXIM_DEFERRAL)
     for row in rows:
         facts.unmet.update(settings.inspect(machine, row))

@@ -23,12 +23,17 @@ newsletter, for example.
 NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list", re.IGNORECASE)
 """Matches the replies and delay reasons that concern only one mailbox or one sender."""
 
+UNKNOWN_TO_KOPANO = "450 4.1.1 User does not exist"
+"""The delay reason of each wrong address, if Postfix has no list of Kopano's users."""
+
 
 def split(machine: Machine, instance: PostfixInstance, waiting: Sequence[QueuedMail]
           ) -> tuple[list[QueuedMail], list[QueuedMail]]:
     """Return the mail for local and for remote domains, unless it waits for a harmless reason."""
     delayed = [mail for mail in waiting
                if mail.queue != "hold" and not NO_OUTAGE.search(mail.reason)]
+    if not instance.settings.get("virtual_mailbox_maps"):
+        delayed = [mail for mail in delayed if UNKNOWN_TO_KOPANO not in mail.reason]
     local = postqueue.local(machine, instance, delayed)
     domains = {mail.domain for mail in local}
     return local, [mail for mail in delayed if mail.domain not in domains]
