@@ -9,14 +9,31 @@ from typing import Sequence
 
 from mailha.site.backup.programs import PATHS, BackupCommand
 
-_COPY_COMMANDS = {"rsync": "rsync -aHAXR --no-inc-recursive --numeric-ids",
-                  "cp": "cd / && cp -a --parents"}      # cp 9.1 fails in any other directory
+_COPY_COMMANDS = {
+    "rsync": "rsync -aHAXR --no-inc-recursive --numeric-ids",
+    "cp": "cd / && cp -a --parents",
+}  # cp 9.1 fails in any other directory
 
 _COPY_OPTIONS = {
-    "rsync": {"a": "rog", "archive": "rog", "relative": "R", "recursive": "r", "owner": "o",
-              "group": "g"},
-    "cp": {"a": "rog", "archive": "rog", "parents": "R", "recursive": "r", "R": "r", "p": "og",
-           "preserve": "og", "target-directory": "t"}}
+    "rsync": {
+        "a": "rog",
+        "archive": "rog",
+        "relative": "R",
+        "recursive": "r",
+        "owner": "o",
+        "group": "g",
+    },
+    "cp": {
+        "a": "rog",
+        "archive": "rog",
+        "parents": "R",
+        "recursive": "r",
+        "R": "r",
+        "p": "og",
+        "preserve": "og",
+        "target-directory": "t",
+    },
+}
 """The options that shape a copy, each with rsync's letters for what it does."""
 
 
@@ -57,9 +74,9 @@ def _option_letters(program: str, arguments: Sequence[str]) -> set[str]:
         if word.startswith("--no-") and program == "rsync":
             name = name.removeprefix("no-")
             letters.difference_update(table.get(name, [name]))
-        elif word.startswith("--") and name:    # cp accepts an abbreviation
+        elif word.startswith("--") and name:  # cp accepts an abbreviation
             letters.update(*(table[option] for option in table if option.startswith(name)))
-        elif word.startswith("-"):              # a value may follow one of these letters
+        elif word.startswith("-"):  # a value may follow one of these letters
             for letter in re.split(r"[eBfMT]" if program == "rsync" else r"(?<=[St])", name)[0]:
                 letters.update(table.get(letter, letter))
     return letters
