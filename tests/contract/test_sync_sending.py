@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import os
 import shutil
@@ -143,6 +144,57 @@ def test_flush_waits_for_a_change_made_during_the_transfer(
     nodes.alice.write("/etc/a", "1")
     nodes.until(lambda: bool(contents))
     assert contents == ["2"]
+
+
+@contextlib.contextmanager
+def held(monkeypatch: pytest.MonkeyPatch, method: str) -> Iterator[threading.Event]:
+    """Hold up the calls of a method of the link. The event is set once a call waits."""
+    waits, go_on = threading.Event(), threading.Event()
+    real = getattr(link.PeerLink, method)
+
+    def wait(self, *arguments):
+        waits.set()
+        assert go_on.wait(60)
+        return real(self, *arguments)
+
+    monkeypatch.setattr(link.PeerLink, method, wait)
+    try:
+        yield waits
+    finally:
+        go_on.set()
+
+
+@pytest.mark.parametrize("slow_step", ["compare", "send"])
+def test_peer_is_behind_until_a_new_directory_has_arrived(
+        nodes: Nodes, monkeypatch: pytest.MonkeyPatch, slow_step: str) -> None:
+    monkeypatch.setattr(reporting, "LAG_THRESHOLD", 0.0)
+    nodes.start()
+    nodes.flush()
+    with held(monkeypatch, slow_step) as waits:
+        nodes.alice.write("/new/deep/file", "1")
+        nodes.alice.path("/new").rename(nodes.alice.path("/etc/new"))
+        assert waits.wait(60)
+        assert nodes.peer()["state"] == "behind" and "/etc/new/" in nodes.peer()["waiting"]
+        code, reason = nodes.verdict()
+        assert code == errors.DEGRADED and "bob has not acknowledged /etc/new" in reason
+    nodes.flush()
+    assert nodes.bob.read("/etc/new/deep/file") == "1"
+    assert nodes.verdict() == (0, "") and nodes.peer()["state"] == "in step"
+
+
+def test_peer_is_behind_while_it_gets_a_change_that_caused_no_event(
+        nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replica, "COMPARE_INTERVAL", 0.1)
+    nodes.alice.write("/etc/a", "1")
+    os.link(nodes.alice.path("/etc/a"), nodes.alice.path("/unwatched"))
+    nodes.start()
+    nodes.flush()
+    with held(monkeypatch, "send") as waits:
+        nodes.alice.path("/unwatched").write_text("22")
+        assert waits.wait(60)
+        assert (nodes.peer()["state"], nodes.peer()["waiting"]) == ("behind", ["/etc/a"])
+    nodes.flush()
+    assert nodes.bob.read("/etc/a") == "22" and nodes.peer()["state"] == "in step"
 
 
 def test_node_that_only_votes_need_not_be_paired(nodes: Nodes) -> None:

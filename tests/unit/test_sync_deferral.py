@@ -60,6 +60,14 @@ def test_node_that_has_missed_a_change_defers(pair):
     assert pair.defers(pair.bob), "the deferral has not survived a boot"
 
 
+def test_new_directory_is_a_missed_change(pair):
+    pair.mark()
+    pair.alice.path("/etc/postfix/new").mkdir()
+    pair.source.drain()
+    pair.source.mark.update()
+    assert pair.defers(pair.bob)
+
+
 def test_new_account_is_a_missed_change(pair):
     pair.alice.useradd("carla", 51001)
     pair.source.export_accounts()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from mailha.sync.inotify import DirectoryWatcher
+from mailha.sync.inotify import ANY_DIRECTORY, DirectoryWatcher
 from mailha.sync.scanning import EVERYTHING
 
 
@@ -53,9 +53,9 @@ def tree(tmp_path: Path):
     (lambda at: os.chmod(at("/etc/aliases"), 0o600), {"/etc/aliases"}),
     (lambda at: os.symlink("aliases", at("/etc/link")), {"/etc/link"}),
     (lambda at: os.link(at("/etc/aliases"), at("/etc/other")), {"/etc/other"}),
-    (lambda at: os.chmod(at("/etc/postfix"), 0o700), {EVERYTHING}),
-    (lambda at: os.mkdir(at("/etc/new")), {EVERYTHING}),
-    (lambda at: os.rename(at("/etc/postfix"), at("/away")), {EVERYTHING}),
+    (lambda at: os.chmod(at("/etc/postfix"), 0o700), {"/etc/postfix/", EVERYTHING}),
+    (lambda at: os.mkdir(at("/etc/new")), {"/etc/new/", EVERYTHING}),
+    (lambda at: os.rename(at("/etc/postfix"), at("/away")), {"/etc/postfix/", EVERYTHING}),
     (lambda at: at("/etc/secret/key").write_text("2"), set()),
     (lambda at: at("/usr/share/other").write_text("2"), set()),
 ])
@@ -67,7 +67,7 @@ def test_file_change_reports_its_path_and_directory_change_all(tree, change, rep
 
 def test_new_directory_is_watched_after_the_next_comparison(tree: WatchedTree) -> None:
     tree.write("/etc/new/deep/file")
-    assert tree.watcher.read() == {EVERYTHING}
+    assert tree.watcher.read() == {"/etc/new/", EVERYTHING}
     tree.watch()
     tree.write("/etc/new/deep/file", "2")
     assert tree.watcher.read() == {"/etc/new/deep/file"}
@@ -87,4 +87,4 @@ def test_queue_overflow_reports_everything(tree: WatchedTree) -> None:
     for number in range(limit + 10):
         # Alternate between two names, because the kernel merges equal consecutive events.
         os.close(os.open(names[number % 2], os.O_WRONLY | os.O_CREAT))
-    assert EVERYTHING in tree.watcher.read()
+    assert {ANY_DIRECTORY, EVERYTHING} <= tree.watcher.read()

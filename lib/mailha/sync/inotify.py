@@ -5,6 +5,9 @@ Events are only a way to notice changes before the next full comparison. A chang
 by its path. Any other event (a directory was created, deleted or renamed, or the queue overflowed)
 is reported as EVERYTHING, which starts a full comparison. That comparison also finds changes that
 generate no event, such as a write through mmap or a hard link.
+
+A changed directory is also reported by its path with a final "/". It counts as unsent until that
+comparison has ended, because its files cause no events before the comparison watches it.
 """
 
 from __future__ import annotations
@@ -28,6 +31,9 @@ _WATCH_MASK = (IN_ATTRIB | IN_CLOSE_WRITE | IN_MOVED_FROM | IN_MOVED_TO | IN_CRE
                | IN_ONLYDIR | IN_DONT_FOLLOW | IN_EXCL_UNLINK)
 _EVENT = struct.Struct("iIII")
 _BUFFER_SIZE = 1 << 20
+
+ANY_DIRECTORY = "/*/"
+"""Stands for the changes whose events the kernel has dropped."""
 
 
 class DirectoryWatcher:
@@ -94,7 +100,7 @@ class DirectoryWatcher:
                 yield path
 
     def read(self) -> set[str]:
-        """Return the files that have changed since the last call. May include EVERYTHING."""
+        """Return the paths that have changed since the last call. May include EVERYTHING."""
         changes: set[str] = set()
         try:
             data = os.read(self._descriptor, _BUFFER_SIZE)
@@ -106,10 +112,14 @@ class DirectoryWatcher:
             offset += _EVENT.size + length
             name = os.fsdecode(data[offset - length:offset].rstrip(b"\0"))
             directory = self._directories.get(watch)
-            if mask & (IN_Q_OVERFLOW | IN_UNMOUNT):
+            if mask & IN_Q_OVERFLOW:
+                changes.update((ANY_DIRECTORY, EVERYTHING))
+            elif mask & IN_UNMOUNT:
                 changes.add(EVERYTHING)
             elif directory is not None and not mask & IN_IGNORED:
                 path = f"{directory}/{name}" if name else directory
-                if self._is_selected(path):
-                    changes.add(path if name and not mask & IN_ISDIR else EVERYTHING)
+                if not self._is_selected(path):
+                    continue
+                is_file = name and not mask & IN_ISDIR
+                changes.update([path] if is_file else [f"{path}/", EVERYTHING])
         return changes

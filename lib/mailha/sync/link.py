@@ -28,7 +28,7 @@ import re
 import shlex
 import shutil
 from dataclasses import dataclass, field, fields, replace
-from typing import Any, Container, Iterable, Mapping
+from typing import Any, Callable, Container, Iterable, Mapping
 
 from mailha.common import errors
 from mailha.node import login_text
@@ -226,14 +226,18 @@ class PeerLink:
         return self.query("compare", request.resource, request.to_message(), request.answer_members,
                           timeout)
 
-    def reconcile(self, places: SyncPlaces, request: SyncRequest, timeout: float) -> dict[str, Any]:
+    def reconcile(self, places: SyncPlaces, request: SyncRequest, timeout: float,
+                  before_transfer: Callable[[list[str]], None] = lambda paths: None
+                  ) -> dict[str, Any]:
         """Ask the peer which files it needs, send them, and return its last reply.
 
+        before_transfer: is called with the paths that the peer needs.
         Raises the same errors as query().
         """
         answer = self.compare(request, timeout)
         if not answer["wanted"]:
             return answer
+        before_transfer(answer["wanted"])
         return self.send(places, replace(request, session=answer["session"]), answer["wanted"],
                          timeout)
 

@@ -50,7 +50,7 @@ class Paused(errors.Failed):
 class Replica(threading.Thread):
     """The thread that serves one peer.
 
-    state: one of the constants above.
+    state: one of the constants above, as of the last attempt; see present_state().
     trouble: why nothing can be sent to the peer.
     replaced: True if the peer is running a sender that was started after this one.
     problems: the paths that the peer cannot install, each with (code, reason).
@@ -87,7 +87,7 @@ class Replica(threading.Thread):
         self._pending_hooks: list[str] = []
         self._changed = threading.Condition()
         # The paths to send, each with the monotonic time of its first change. The path EVERYTHING
-        # requests a full comparison.
+        # requests a full comparison. Only that sends a directory, whose path ends with "/".
         self._queued: dict[str, float] = {EVERYTHING: time.monotonic()}
         self._in_flight: dict[str, float] = {}
         self._compare_at = self._failed_at = 0.0
@@ -157,6 +157,11 @@ class Replica(threading.Thread):
         """True if the peer accepts changes."""
         return self.state in (IN_STEP, BEHIND)
 
+    def present_state(self) -> str:
+        """Return the state, which is IN_STEP only if every known change has arrived."""
+        with self._changed:
+            return BEHIND if self.state == IN_STEP and self.unsent() else self.state
+
     def unsent(self) -> list[str]:
         """Return the sorted paths that the peer has not acknowledged."""
         return sorted({path for path, _ in self._changes()} - {EVERYTHING})
@@ -218,7 +223,7 @@ class Replica(threading.Thread):
         with self._changed:
             # Send changed files first; a pending full comparison stays queued. Without a session
             # (at the start or after a failure), only a full comparison will do.
-            files = self._queued.keys() - {EVERYTHING} if self._session else set()
+            files = {path for path in self._queued if self._session and not path.endswith("/")}
             self._in_flight = {path: self._queued.pop(path) for path in files or [*self._queued]}
         if not self._stopping:
             self._send(self._source.make_request(
@@ -233,12 +238,18 @@ class Replica(threading.Thread):
         if compare:
             require_rsync()
             request.force, self._force = self._force, False
-            answer = self._link.reconcile(places, request, ANSWER_TIMEOUT)
+            answer = self._link.reconcile(places, request, ANSWER_TIMEOUT, self._count_as_unsent)
         elif paths:
             answer = self._link.send(places, request, paths, ANSWER_TIMEOUT)
         else:
             answer = self._link.compare(request, ANSWER_TIMEOUT)
         self._process_reply(request, answer)
+
+    def _count_as_unsent(self, paths: list[str]) -> None:
+        """Record the differences that a comparison has found. They may have caused no event."""
+        now = time.monotonic()
+        with self._changed:
+            self._in_flight = {**dict.fromkeys(paths, now), **self._in_flight}
 
     def _process_reply(self, request: SyncRequest, answer: Mapping[str, Any]) -> None:
         """Update the state from the peer's reply to a request."""

@@ -99,7 +99,7 @@ class SyncReport:
 
     def _attributes(self) -> dict[str, str]:
         """Return the node attributes that crm_mon -A shows."""
-        states = [f"{replica.node} {replica.state}" for replica in self.replicas]
+        states = [f"{replica.node} {replica.present_state()}" for replica in self.replicas]
         states += [f"{name} not paired" for name in self.unpaired]
         lag = int(max([replica.age() for replica in self.replicas] or [0.0]))
         # Round the lag down to a power of two, because each new value makes work for the cluster.
@@ -191,6 +191,8 @@ class SyncReport:
         deadline = time.monotonic() + float(request.get("timeout", 600))
         for replica in self.replicas:
             replica.compare(max(0.0, deadline - time.monotonic()), force=bool(request.get("force")))
+            if replica.unsent() and not replica.trouble:    # changed during that comparison
+                replica.compare(max(0.0, deadline - time.monotonic()))
             replica.wait_for_hooks(min(HOOK_WAIT, max(0.0, deadline - time.monotonic())))
         status = self.status()
         return {**status, "equal": not status["reason"] and all(
@@ -217,7 +219,7 @@ def _status(replica: Replica) -> dict[str, Any]:
     """Return the status of a peer, as a JSON object."""
     trouble = replica.trouble or errors.Failed("")
     unsent = replica.unsent()
-    return {"node": replica.node, "state": replica.state,
+    return {"node": replica.node, "state": replica.present_state(),
             "reason": trouble.reason, "remedy": trouble.remedy,
             "unsent": len(unsent), "oldest": replica.age(), "waiting": unsent[:MAX_LISTED],
             "conflicts": replica.conflicts, "set_aside": replica.set_aside,
