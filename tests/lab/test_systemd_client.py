@@ -145,3 +145,37 @@ def test_job_that_waits_for_another_can_be_cancelled(ask: Callable[[str], Any]) 
     assert states == [["notifying.service", "loaded", "activating", "start", "start"],
                       ["waiting.service", "loaded", "inactive", "dead", "start"], "waiting",
                       ["", ""]]
+
+
+def test_guard_counts_deaths_but_not_restarts_by_hand(ask: Callable[[str], Any]) -> None:
+    """The service runs with the guard of release 1.5, and gets the new one without a restart."""
+    kept_pid, deaths = ask("""
+        import subprocess
+        from mailha.services import guards, records
+        from mailha.services.service import Service
+        def systemctl(*words):
+            return subprocess.check_output(["systemctl", *words], text=True).strip()
+        def pid():
+            return systemctl("show", "-P", "MainPID", service.unit)
+        def is_back(old):
+            return see(service.unit)[2] == "active" and pid() not in ("0", old)
+        service = Service("alone", "template@guarded.service", alone=True)
+        old = guards.text("mail", service).replace(guards._LIMIT_OF_DEATHS, guards._LIMIT_OF_STARTS)
+        guards.write(machine, service.unit, old)
+        machine.files.make_directory(records.path_of("mail").rpartition("/")[0])
+        machine.files.write_atomic(records.path_of("mail"), b"")
+        manager.reload()
+        systemctl("start", service.unit)
+        first = pid()
+        guards.renew(machine, [service], 60)
+        kept_pid = pid() == first
+        for _ in range(7):
+            systemctl("restart", service.unit)
+        deaths = 0
+        while see(service.unit)[2] != "failed" and deaths < 9:
+            victim, deaths = pid(), deaths + 1
+            subprocess.check_call(["kill", "-KILL", victim])
+            until(lambda: is_back(victim) or see(service.unit)[2] == "failed")
+        report([kept_pid, deaths])
+    """)
+    assert kept_pid and deaths == 5

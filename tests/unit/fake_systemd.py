@@ -288,6 +288,8 @@ class FakeSystemd:
             unit.active, unit.sub = "failed", "failed"
             self._job_done(unit)
             return
+        if unit.sub != "auto-restart" and "reset-failed" in unit.settings.get("ExecStartPost", ""):
+            unit.starts = 0
         unit.stopping = False
         if unit.notify_after is None:
             unit.active, unit.sub = "active", "exited" if unit.remain else "running"

@@ -59,12 +59,21 @@ Restart=no
 # The agent escalates to SIGKILL itself: systemd's 90 s would cut a database upgrade.
 TimeoutStopSec=infinity
 """
+_LIMIT_OF_DEATHS = """\
+StartLimitBurst=4
+[Service]
+# systemd counts all starts. Only those after a death shall count, so any other resets the count.
+ExecStartPost=-+/bin/sh -c '[ "$$(systemctl show -p NRestarts "$$0")" != NRestarts=0 ] \
+|| systemctl reset-failed "$$0"' %n
+"""
+_LIMIT_OF_STARTS = "StartLimitBurst=5\n[Service]\n"
+"""What the guards of release 1.5 and earlier have in place of _LIMIT_OF_DEATHS."""
+
 _RESTART_BY_SYSTEMD = """\
 # No other service needs it, so systemd restarts it alone. When it has died five times in ten
 # minutes, Pacemaker takes over.
 StartLimitIntervalSec=10min
-StartLimitBurst=5
-[Service]
+""" + _LIMIT_OF_DEATHS + """\
 Restart=always
 RestartSec=1
 # Else systemd takes a dead service with an init script for one that has done its work.
@@ -166,6 +175,21 @@ def hand_over(machine: Machine, units: Iterable[str], former: str, resource: str
         write(machine, unit,
               guard.replace(f"={_record_path(former)}\n", f"={_record_path(resource)}\n"))
     if guarded:
+        machine.systemd.reload(timeout=timeout)
+
+
+def renew(machine: Machine, services: Iterable[Service], timeout: float) -> None:
+    """Update the guards that an earlier release has written for running services.
+
+    This restarts nothing. Raises errors.MailhaError.
+    """
+    is_changed = False
+    for service in services:
+        guard = content(machine, service.unit) or ""
+        if guard.startswith(MARK) and _LIMIT_OF_STARTS in guard:
+            write(machine, service.unit, guard.replace(_LIMIT_OF_STARTS, _LIMIT_OF_DEATHS))
+            is_changed = True
+    if is_changed:
         machine.systemd.reload(timeout=timeout)
 
 
