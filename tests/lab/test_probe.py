@@ -197,18 +197,38 @@ def test_port_that_closes_at_the_ipv6_address_is_a_warning(site):
 
 
 def test_dead_relay_host_is_a_warning_until_mail_leaves(site):
+    def late_failures():
+        """By that clock, the probe's own message would be overdue in the queue."""
+        return [failure for failure in failures(site.probe(later=1900)) if failure[0] != "queue"]
+
     site.change_postfix("postconf 'relayhost=[127.0.0.1]:2525'")
     site.sh("echo x | sendmail -f anna@example.com far@example.net")
     wait_for("the deferral", lambda: "Connection refused" in site.sh("postqueue -j"))
     deferred = int(time.time())
-    assert failures(site.probe(later=1900)) == [("outgoing", "warning")]
+    assert late_failures() == [("outgoing", "warning")]
     # The queue and the log have whole seconds, so only a later second proves the order.
     wait_for("the next second", lambda: int(time.time()) > deferred)
     site.change_postfix("smtp-sink -u nobody 127.0.0.1:2525 5 </dev/null >/dev/null 2>&1 &")
     wait_for("the relay", lambda: site.sh("ss -Hltn sport = 2525"))
     site.sh("echo x | sendmail -f anna@example.com next@example.net")
     wait_for("the delivery", lambda: re.search("next@.*status=sent", site.log()))
-    assert not failures(site.probe(later=1900))
+    assert not late_failures()
+
+
+@pytest.mark.weekly
+def test_queue_that_stands_still_for_five_minutes_is_a_warning(site):
+    site.sh("kill -STOP $(pgrep -x qmgr)")
+    try:
+        site.sh("echo x | sendmail -f anna@example.com far@example.net")
+        wait_for("the message", lambda: '"incoming"' in site.sh("postqueue -j"))
+        assert not failures(site.probe(later=200, mailbox=""))
+        state, text = site.verdict(later=310, mailbox="")
+    finally:
+        site.sh("kill -CONT $(pgrep -x qmgr)")
+    assert (state, text) == (
+        "warning", "a message has been waiting for 5 min without a delivery attempt")
+    wait_for("the attempt", lambda: not re.search('"incoming"|"active"', site.sh("postqueue -j")))
+    assert not failures(site.probe(later=310, mailbox=""))
 
 
 def test_message_that_the_next_probe_finds_queued_is_unknown(site):

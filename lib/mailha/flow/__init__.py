@@ -9,6 +9,7 @@ ports           the open ports of each floating address, and their banners
 certificates    the certificates that these ports present
 dependencies    the filters, policy services, LMTP servers and lookup tables of the MTA
 queue           local mail that is stuck
+unattempted     mail that the MTA does not try to deliver
 outgoing        outgoing mail that has stopped leaving
 real_mail       what the log shows about incoming mail
 mailbox         logs in to the test mailbox and delivers a message to it

@@ -7,7 +7,7 @@ import re
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
-from typing import Sequence
+from typing import Collection, Sequence
 
 from mailha.common import errors
 from mailha.flow.attempts import HOUR
@@ -30,8 +30,12 @@ def is_due(result: ProbeResult) -> bool:
         or any(certificate.expires_soon(result.time) for certificate in result.certificates)
 
 
-def read(machine: Machine, ports: Sequence[OpenPort]) -> list[PresentedCertificate]:
-    """Return the certificate of each port that presents one."""
+def read(machine: Machine, ports: Sequence[OpenPort], own_ports: Collection[int]
+         ) -> list[PresentedCertificate]:
+    """Return the certificate of each port that presents one.
+
+    own_ports: the ports of the mail server, which may include a web server.
+    """
     ports = [port for port in ports if not port.is_restricted]
     name = _server_name(ports)
     with ThreadPoolExecutor(len(ports) + 1) as executor:
@@ -39,9 +43,9 @@ def read(machine: Machine, ports: Sequence[OpenPort]) -> list[PresentedCertifica
                    for port in ports]
     presented = [future.result().certificate for future in futures]
     decoded = {data: _decode(machine, data) for data in set(presented)}
-    # A web server may also serve other sites. Its certificate counts if a mail port has its name.
+    # Another web server may serve other sites. Its certificate counts if a mail port has its name.
     mail_subjects = {decoded[data][0] for port, data in zip(ports, presented)
-                     if port.number != HTTPS_PORT}
+                     if port.number != HTTPS_PORT or port.number in own_ports}
     certificates = []
     owners: dict[int, str] = {}
     for port, data in zip(ports, presented):

@@ -12,7 +12,7 @@ from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.flow import (certificates, dependencies, mailbox, outgoing, outside, ports, queue,
-                         real_mail, result, smtp, submission)
+                         real_mail, result, smtp, submission, unattempted)
 from mailha.flow.attempts import Attempts, digest
 from mailha.flow.clients import REFUSED, SMTP_PORT, SUBMISSION_PORTS, ImapClient, reply_of
 from mailha.flow.ports import OpenPort
@@ -29,7 +29,7 @@ from mailha.products.postfix.instances import PostfixInstance
 from mailha.products.postfix.postqueue import QueuedMail
 from mailha.products.postfix.traffic import LoggedTraffic
 from mailha.products.programs import TRUSTED_TABLE
-from mailha.services import contents
+from mailha.services import contents, records
 from mailha.site import watch_settings
 from mailha.site.docker import engine, health
 from mailha.site.docker import postfix as docker_postfix
@@ -239,7 +239,8 @@ class _Probe:
 
     def _read_certificates(self) -> None:
         current = self._result
-        presented = certificates.read(self._machine, self._ports)
+        presented = certificates.read(self._machine, self._ports,
+                                      _own_ports(self._machine, self._service))
         # If one is missing, its server may be restarting, so the next probe reads them again.
         is_complete = len(presented) >= len(current.certificates)
         current.certificates = presented
@@ -276,10 +277,13 @@ class _Probe:
         return []
 
     def _test_queue(self, instances: Sequence[PostfixInstance]) -> Outcome:
-        if not instances:
-            return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: found no running Postfix")
         machine, test_mailbox = self._machine, self._settings.test_mailbox
+        if not instances:
+            of_exim = None if engine.is_mail_server(self._site) else unattempted.test_exim(machine)
+            return of_exim or Outcome(
+                QUEUE, "", UNKNOWN, "the queue was not read: found no running Postfix")
         waiting = []
+        waits = []
         for instance in instances:
             try:
                 self._queues[instance.name], length = postqueue.sample(machine, instance)
@@ -290,12 +294,15 @@ class _Probe:
             self._result.queue_length += length
             local, remote = queue.split(machine, instance, self._queues[instance.name])
             waiting += local
+            waits += unattempted.in_postfix(machine, instance, local)
             self._start(OUTGOING, instance.name, partial(self._test_real_mail, instance, remote))
             self._start(SENDING, test_mailbox,
                         partial(submission.find_deferred, machine, instance, local, test_mailbox))
         now = machine.clock.wall()
         self._result.queue_age = max([0.0, *(now - mail.arrived for mail in waiting)])
-        return queue.evaluate(instances[0], waiting, now)
+        stuck = queue.evaluate(instances[0], waiting, now)
+        untried = unattempted.evaluate(waits, queue.remedy(instances[0]))
+        return untried if untried.has_failed and not stuck.has_failed else stuck
 
     def _test_as_client(self, instances: Sequence[PostfixInstance], queue_test: Future[Outcome]
                         ) -> list[Outcome]:
@@ -428,6 +435,16 @@ def _read_site(machine: Machine) -> contents.Contents:
         return contents.read(machine)
     except errors.MailhaError:
         return contents.Contents()
+
+
+def _own_ports(machine: Machine, service: MailService) -> set[int]:
+    """Return the ports of the services that the mail server's agent has started."""
+    numbers: set[int] = set()
+    with contextlib.suppress(errors.MailhaError):
+        group = records.read(machine, service.server)
+        for started in group.services if group else ():
+            numbers.update(listening.port for listening in started.listens)
+    return numbers
 
 
 def _own_addresses(machine: Machine) -> set[str]:

@@ -16,8 +16,8 @@ from mailha.products.postfix.instances import PostfixInstance
 from mailha.products.postfix.postqueue import QueuedMail
 
 FIRST_ATTEMPT_LIMIT = 15 * 60.0
-"""How long mail may wait for its first delivery attempt, in seconds. It may be queued behind a
-newsletter, for example.
+"""After this many seconds without a delivery attempt, mail is stuck. Until then it may be queued
+behind a newsletter, and mailha.flow.unattempted only warns.
 """
 
 NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list", re.IGNORECASE)

@@ -50,10 +50,16 @@ def read(machine: Machine, instance: PostfixInstance) -> list[QueuedMail]:
     return _parse(listing.stdout.splitlines())
 
 
+def queue_directory(instance: PostfixInstance) -> str:
+    """Return the path of the queue on this machine."""
+    if instance.container:
+        return f"/proc/{instance.container.pid}/cwd"
+    return instance.settings["queue_directory"]
+
+
 def sample(machine: Machine, instance: PostfixInstance) -> tuple[list[QueuedMail], int]:
     """Return the first queue_files.LONG messages, and the queue's length. Raises errors.Failed."""
-    directory = f"/proc/{instance.container.pid}/cwd" if instance.container \
-        else instance.settings["queue_directory"]
+    directory = queue_directory(instance)
     try:
         length = queue_files.count(machine.root + directory, MAX_LENGTH)
     except OSError as error:

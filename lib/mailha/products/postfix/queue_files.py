@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
-from typing import Iterator
+from typing import Iterator, Sequence
 
 LONG = 2000
 """A queue with more messages is long: Postfix needs noticeable time to list it."""
@@ -17,9 +17,9 @@ _DIGITS = "0123456789BCDFGHJKLMNPQRSTVWXYZbcdfghjklmnpqrstvwxy"
 """The digits of the inode number in a long queue id; see enable_long_queue_ids in postconf(5)."""
 
 
-def messages(queue: str) -> Iterator[os.DirEntry[str]]:
-    """Yield the file of each message. Raises OSError."""
-    directories = [f"{queue}/{name}" for name in _QUEUES]
+def messages(queue: str, names: Sequence[str] = _QUEUES) -> Iterator[os.DirEntry[str]]:
+    """Yield the file of each message in the named subdirectories. Raises OSError."""
+    directories = [f"{queue}/{name}" for name in names]
     while directories:
         with contextlib.suppress(FileNotFoundError), os.scandir(directories.pop()) as entries:
             for entry in entries:
