@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-or-later
 // The diagram: the floating address, the nodes and the disk. Solid lines show the path of the mail.
 
-import { element, icon, stateClass, stateIcon, svgElement } from "./elements.js";
+import { element, icon, partState, stateClass, stateIcon, svgElement } from "./elements.js";
 
 const ROLE_NAMES = { active: "Active", standby: "Standby", offline: "Offline", lost: "Lost" };
 
@@ -12,7 +12,7 @@ export function diagram(report) {
     const { nodes, mail, flow, disk, copy } = report;
     const hasMail = node => node.name === mail.node;
     const column = index => 100 * (index + 0.5) / nodes.length;
-    const path = (node, part) => hasMail(node) ? stateClass(part.state) : "idle";
+    const path = (node, part) => hasMail(node) ? stateClass(partState(part)) : "idle";
 
     const addressWires = wires(nodes.map(
         (node, index) => wire(MIDDLE, column(index), path(node, flow))));
@@ -53,7 +53,7 @@ function box(className, iconName, title, subtitle, ...content) {
 }
 
 function partLine(part) {
-    return element("p", "line", stateIcon(part.state), element("span", "", part.text));
+    return element("p", "line", stateIcon(partState(part)), element("span", "", part.text));
 }
 
 /** mail: the report's part about the mail if it is on this node. */
@@ -66,7 +66,7 @@ function nodeBox(node, mail) {
 }
 
 function diskBox(title, part, isInUse) {
-    return box(`disk ${stateClass(part.state)} ${isInUse ? "in-use" : ""}`, "disk", title, "",
+    return box(`disk ${stateClass(partState(part))} ${isInUse ? "in-use" : ""}`, "disk", title, "",
                partLine(part), ...(part.file_systems || []).map(usageBar));
 }
 
@@ -89,12 +89,13 @@ function wire(top, bottom, className) {
 }
 
 function badge(label, part) {
-    const node = element("div", `badge ${stateClass(part.state)}`, stateIcon(part.state),
+    const state = partState(part);
+    const node = element("div", `badge ${stateClass(state)}`, stateIcon(state),
                          element("span", "", label));
     node.title = part.text;
     return node;
 }
 
 function link(label, part) {
-    return element("div", `link ${stateClass(part.state)}`, badge(label, part));
+    return element("div", `link ${stateClass(partState(part))}`, badge(label, part));
 }

@@ -3,6 +3,7 @@
 
 const STATE_NAMES = {
     ok: "OK", warning: "Warning", critical: "Critical", unknown: "Unknown", note: "Note",
+    neutral: "Not seen",
 };
 
 /** Return an element. children: elements and strings; empty values are left out. */
@@ -33,6 +34,11 @@ export function show(id, ...children) {
 /** Return a state as a class name. A state of a later release is shown as unknown. */
 export function stateClass(state) {
     return Object.keys(STATE_NAMES).includes(state) ? state : "unknown";
+}
+
+/** Return the state that a part of the report shows: it is "ok" only if that was seen. */
+export function partState(part) {
+    return part.is_neutral ? "neutral" : part.state;
 }
 
 export function stateName(state) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-or-later
 // The lists of the page: the parts of the report, the probe, the findings and the incidents.
 
-import { element, remedy, stateClass, stateIcon, stateName } from "./elements.js";
+import { element, partState, remedy, stateClass, stateIcon, stateName } from "./elements.js";
 
 const PART_NAMES = {
     mail: "Mail", flow: "Mail flow", takeover: "Takeover", disk: "Disk", copy: "Second copy",
@@ -31,7 +31,7 @@ function entry(state, name, text) {
 export function parts(report) {
     const names = report.spare && report.spare.host ? {...PART_NAMES, spare: "Spare"} : PART_NAMES;
     return element("dl", "", ...Object.entries(names).map(
-        ([key, name]) => entry(report[key].state, name, report[key].text)));
+        ([key, name]) => entry(partState(report[key]), name, report[key].text)));
 }
 
 export function probe(flow) {

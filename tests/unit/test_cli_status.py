@@ -56,13 +56,14 @@ class Pair:
         return []
 
     def show(self, bob='online="true"', active="alice", fenced=None, quorum="true", degraded=False):
-        """Set the output of crm_mon."""
+        """Set the output of crm_mon. degraded: True, or the reason."""
         places = "".join(f'<resource id="{name}"><node name="{active}"/></resource>'
                          for name in ("guard", "lib", "imapd", "ip") if active)
         fencing = "" if fenced is None else '<fence_event target="bob" action="reboot" ' \
             f'status="success" completed="{time.strftime("%F %TZ", time.gmtime(fenced))}"/>'
+        reason = "the disk is full" if degraded is True else degraded
         failure = '<failures><failure op_key="imapd_monitor_120000" node="alice" exitcode="190" ' \
-            'exitreason="the disk is full"/></failures>' * degraded
+            f'exitreason="{reason}"/></failures>' if degraded else ""
         self.machine.children.answer(pacemaker.MONITOR, stdout=f"""<r>
 <summary><current_dc with_quorum="{quorum}"/></summary>
 <nodes><node name="alice" online="true"/><node name="bob" {bob}/></nodes>
@@ -106,6 +107,41 @@ def test_mail_flow_is_not_claimed_without_a_test_mailbox(pair):
     pair.minutes(1)
     result = pair.status()
     assert result.out.startswith("Mail is accepted, and") and "not probed: filtering" in result.out
+    assert result.code == 0 and "\n-    Flow " in result.out
+
+
+def test_only_what_was_seen_is_marked_ok(pair):
+    result = pair.status()
+    marks = {line[5:18].strip(): line[:4].strip() for line in result.out.splitlines()[2:]}
+    assert result.code == 0
+    assert [title for title, mark in marks.items() if mark == "ok"] == [
+        "Mail", "Flow", "Takeover", "Disk", "Fencing", "Alerts"]
+    assert [title for title, mark in marks.items() if mark == "-"] == [
+        "Second copy", "Certificate", "Last served", "Last failover", "Last drill", "Last backup"]
+    backup = json.loads(pair.status("--json").out)["last_backup"]
+    assert (backup["state"], backup["is_neutral"]) == ("ok", True)
+
+
+def test_mail_line_is_not_ok_while_the_mail_server_is_degraded(pair):
+    pair.show(degraded=True)
+    assert "WARN Mail " in pair.status().out
+
+
+WITHOUT = "running without nginx: host not found in upstream"
+
+
+@pytest.mark.parametrize("earlier", [
+    [ARRIVES], [REFUSED], [Outcome("filter", "a:1", "warning", "mail bypasses a filter")]])
+def test_service_that_the_last_node_lacks_gets_an_alert_with_its_reason(pair, earlier):
+    off = 'online="false"'
+    pair.tests = earlier
+    pair.show(bob=off, fenced=pair.machine.clock.wall())
+    assert pair.minutes(3)
+    pair.show(bob=off, degraded=WITHOUT)
+    assert pair.minutes(10) == [f"'imapd' on alice is degraded: {WITHOUT}"]
+    pair.tests = [ARRIVES]
+    pair.show(bob=off)
+    assert pair.minutes(8)[-1].startswith("resolved:") and WITHOUT in pair.sent[-1].body
 
 
 def test_certificate_that_was_not_reloaded_shows_in_status_metric_and_check(pair):

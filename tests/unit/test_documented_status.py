@@ -62,6 +62,7 @@ def test_readme_shows_a_healthy_pair(pair):
 
 
 def test_troubleshooting_shows_an_active_node_that_has_died_with_its_bmc(pair):
+    assert pair.run("watch", on="bob").code == 0
     running = dict(pair.cluster.running)
     pair.alice.power_off(is_clean=False)
     # crm_mon shows a resource on its lost node until that node is fenced.

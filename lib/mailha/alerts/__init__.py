@@ -3,6 +3,7 @@
 
 states      the rules: one alert for a new problem, a daily reminder, one all-clear
 records     what mailha-watch.timer remembers between runs, and how the nodes share it
+notices     how a node learns that the other one cannot send
 delivery    SMTP to an external relay, and the webhook
 selftest    the test alert
 events      mailha-alert, a Pacemaker alert agent that clusters from earlier releases use

@@ -30,18 +30,40 @@ TIMEOUT = 5.0
 
 
 @dataclass
+class Silence:
+    """How long another node's timer has given no sign of life; see mailha.alerts.notices.
+
+    beat: its last sign; 0 if it has given none.
+    since: when this node first saw that sign, on the monotonic clock.
+    seconds: the length of the silence at this node's last run.
+    """
+
+    beat: int
+    since: float
+    seconds: float
+
+
+@dataclass
 class AlertRecord:
     """The state of the alerts on this node.
 
     runs: the timer's recent runs; see mailha.alerts.states.
     outbox: alerts that no delivery path has accepted yet, oldest first.
     error: why their delivery failed.
+    time: when the timer last decided about alerts.
+    save_error: why FILE could not be written then.
+    silences: by node.
+    relayed: the digests of the other nodes' waiting alerts that this node has delivered.
     """
 
     ledger: Ledger = field(default_factory=Ledger)
     runs: list[Run] = field(default_factory=list)
     outbox: list[Alert] = field(default_factory=list)
     error: str = ""
+    time: float = 0.0
+    save_error: str = ""
+    silences: dict[str, Silence] = field(default_factory=dict)
+    relayed: list[str] = field(default_factory=list)
 
 
 def read(machine: Machine) -> AlertRecord:
@@ -49,18 +71,15 @@ def read(machine: Machine) -> AlertRecord:
     return documents.read(machine, FILE, AlertRecord) or AlertRecord()
 
 
-def load(machine: Machine) -> AlertRecord:
-    """Return this node's record, with the newest ledger found on any node."""
-    record = read(machine)
+def update_ledger(machine: Machine, record: AlertRecord) -> None:
+    """Give a record the newest ledger found on any node."""
     ledgers = [record.ledger, documents.read(machine, LEDGER, Ledger) or Ledger(),
                *_shared_ledgers(machine)]
     record.ledger = max(ledgers, key=lambda ledger: (ledger.serial, ledger.sent))
-    return record
 
 
-def save(machine: Machine, record: AlertRecord) -> None:
-    """Write the record, and publish the ledger to the other nodes. Raises errors.Failed."""
-    documents.write(machine, FILE, record)
+def share_ledger(machine: Machine, record: AlertRecord) -> None:
+    """Keep the ledger for the next boot, and publish it to the other nodes."""
     if not record.ledger.serial:
         return
     with contextlib.suppress(errors.Failed):

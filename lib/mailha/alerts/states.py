@@ -49,6 +49,7 @@ class Problem(NamedTuple):
     is_fading: True if it keeps an existing alert open but does not trigger a new one.
     is_outage: True if users are not getting mail.
     lags: True if it stays visible for several minutes after it has been fixed.
+    is_cause: True if it may explain an outage, so that it is also reported during one.
     """
 
     topic: str
@@ -59,6 +60,7 @@ class Problem(NamedTuple):
     is_fading: bool = False
     is_outage: bool = False
     lags: bool = False
+    is_cause: bool = False
 
 
 @dataclass
@@ -160,8 +162,9 @@ def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monoton
                              for problem in observation.problems)
     ledger.reported.update((problem.topic, Reported(problem.severity, problem.headline))
                            for problem in new)
-    if new and not in_reported_outage:
-        subject = new[0].headline
+    due = [problem for problem in new if problem.is_cause or not in_reported_outage]
+    if due:
+        subject = due[0].headline
     elif ended:
         subject = _announce_end(ledger, observation, ended[0])
     else:

@@ -55,11 +55,23 @@ def _convert(kind: Any, value: Any) -> Any:
     if hasattr(kind, "from_members") and isinstance(value, dict):
         return kind.from_members(value)
     if isinstance(kind, type) and dataclasses.is_dataclass(kind) and isinstance(value, dict):
-        return kind(**{field.name: _convert(_type_of(kind, field.name), value[field.name])
-                       for field in dataclasses.fields(kind) if field.name in value})
+        return _build(kind, value)
     if kind is Any or isinstance(value, _JSON_TYPES.get(kind, ())):
         return value
     raise TypeError(f"{value!r} is not of type {kind}")
+
+
+def _build(kind: Any, members: dict[str, Any]) -> Any:
+    arguments: dict[str, Any] = {}
+    attributes: dict[str, Any] = {}
+    for field in dataclasses.fields(kind):
+        if field.name in members:
+            target = arguments if field.init else attributes
+            target[field.name] = _convert(_type_of(kind, field.name), members[field.name])
+    instance = kind(**arguments)
+    for name, value in attributes.items():
+        setattr(instance, name, value)
+    return instance
 
 
 @functools.lru_cache(maxsize=None)

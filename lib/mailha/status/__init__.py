@@ -3,6 +3,7 @@
 
 gather      builds the report from Pacemaker's state and the results of mailha-watch.timer
 watch       one run of that timer
+timers      whether the timer of each node can send alerts
 late_disks  ends the ban of a node whose disk has appeared
 remote      gets the report on either node: the standby queries the active node
 backups     the line "Last backup"

@@ -18,7 +18,7 @@ from mailha.site.history import BackupResult, latest_backup
 from mailha.site.service import MailService
 from mailha.status.comparison import Comparison
 from mailha.status.parts import when
-from mailha.status.report import BackupPart
+from mailha.status.report import BackupPart, neutral
 
 MAX_AGE_DAYS = 8
 """A backup is old after this time, which allows for a weekly one."""
@@ -47,12 +47,13 @@ def part(recorded: Iterable[BackupResult | None], since: float, ignored: Collect
     """
     last = latest_backup(recorded)
     if last is None:
-        return BackupPart(OK, "none recorded; 'mailha backup' makes one")
+        return neutral(BackupPart(OK, "none recorded; 'mailha backup' makes one"))
     if not last.failure:
         is_old = now - max(last.time, since) > MAX_AGE_DAYS * 86400
         is_watched = {catalog.BACKUP_OLD.name, catalog.BACKUP_FAILED.name}.isdisjoint(ignored)
-        return BackupPart(WARNING if is_old and is_watched else OK, when(last.time, now),
+        line = BackupPart(WARNING if is_old and is_watched else OK, when(last.time, now),
                           last.time, False)
+        return neutral(line) if is_old else line
     text = f"failed at {when(last.time, now)}: {last.failure}"
     if last.time < since:
         return BackupPart(UNKNOWN, f"{text}; the other node may have made a later one",
@@ -60,7 +61,7 @@ def part(recorded: Iterable[BackupResult | None], since: float, ignored: Collect
     if last.last_success:
         text += f"; the last success was at {when(last.last_success, now)}"
     state = OK if catalog.BACKUP_FAILED.name in ignored else WARNING
-    return BackupPart(state, text, last.last_success, True)
+    return neutral(BackupPart(state, text, last.last_success, True))
 
 
 def findings(line: BackupPart) -> Iterator[finding.Finding]:

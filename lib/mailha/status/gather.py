@@ -11,7 +11,7 @@ import contextlib
 import os
 from typing import NamedTuple
 
-from mailha.alerts import records
+from mailha.alerts import notices
 from mailha.check import disks, flow, safety, services, space, watch_settings
 from mailha.check.cluster import Situation
 from mailha.common import errors
@@ -24,7 +24,8 @@ from mailha.node.machine import Machine
 from mailha.site import history, reach, schedule, spare
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import backups, comparison, failovers, hardware, parts, served, spares, topics
+from mailha.status import (backups, comparison, failovers, hardware, parts, served, spares, timers,
+                           topics)
 from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE_PERIOD
 from mailha.why.record import parse_time
@@ -119,12 +120,12 @@ def report(machine: Machine, view: View | Finding, settings: WatchSettings) -> S
         result = StatusReport(view.node, now, findings=[view])
     else:
         result = _cluster_report(machine, view, settings, now)
-    alerts = records.read(machine)
-    if alerts.outbox and alerts.error:
-        result.findings.append(Finding(
-            catalog.ALERT_FAILED, WARNING, f"cannot send an alert: {alerts.error}",
-            "The timer tries again every minute.", "mailha alert test", result.node))
-    result.alerts = parts.alerts(result.findings, settings,
+    own_notice = notices.read(machine).get(result.node) if settings.has_alerts else None
+    record = notices.own_record(machine, own_notice)
+    of_timers = [finding for finding in timers.findings(record, result.node, now)
+                 if finding.kind is catalog.ALERT_FAILED or finding.check not in settings.ignored]
+    result.findings = [*of_timers, *result.findings]
+    result.alerts = parts.alerts(result, settings, record.time,
                                  None if isinstance(view, Finding) else view.situation)
     parts.conclude(result)
     return result
@@ -177,7 +178,7 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
         takeover=parts.takeover(situation, service, findings, compared),
         nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
         copy=parts.copy(situation), fencing=parts.fencing(situation, findings),
-        certificate=parts.certificate(last, flow.last_probe(situation), findings),
+        certificate=parts.certificate(last, flow.last_probe(situation), findings, now),
         last_served=served.part(situation, compared, now),
         last_failover=parts.last_failover(
             [watch_facts.failover, last.failover if last else None], now),

@@ -15,7 +15,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.flow.result import OK, UNKNOWN
 from mailha.node.machine import Machine
-from mailha.status.report import HardwarePart, TimedPart
+from mailha.status.report import HardwarePart, TimedPart, neutral
 from mailha.why import bmc
 
 DAY = 86400.0
@@ -53,8 +53,8 @@ def _evaluate_reading(node: str, reading: bmc.BmcReading, now: float) -> Hardwar
     # A failing memory module repeats its entry. Keep each text once, so that it hides no others.
     latest_time_by_text = {errors.one_line(event.text): event.when for event in dated_errors
                            if now - event.when < LISTED_DAYS * DAY}
-    events = [TimedPart(WARNING if now - latest_time_by_text[text] < DAY else OK, text,
-                        latest_time_by_text[text])
+    events = [neutral(TimedPart(WARNING if now - latest_time_by_text[text] < DAY else OK, text,
+                                latest_time_by_text[text]))
               for text in sorted(latest_time_by_text, key=latest_time_by_text.__getitem__,
                                  reverse=True)[:MAX_EVENTS]]
     faults = [errors.one_line(fault) for fault in reading.faults]

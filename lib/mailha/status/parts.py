@@ -19,7 +19,8 @@ from mailha.findings import finding as levels
 from mailha.findings.effects import Takeover
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness
-from mailha.flow.result import CRITICAL, OK, STATES, UNKNOWN, WARNING, ProbeResult, duration
+from mailha.flow.result import (CRITICAL, MAX_AGE, OK, STATES, UNKNOWN, WARNING, ProbeResult,
+                                duration)
 from mailha.node.space import Space
 from mailha.services.clients import CLIENTS_AGENT
 from mailha.site.history import Failover
@@ -29,7 +30,7 @@ from mailha.site.watch_settings import WatchSettings
 from mailha.status import topics
 from mailha.status.comparison import Comparison
 from mailha.status.report import (ACTIVE, LOST, OFFLINE, STANDBY, CopyPart, DiskPart, FlowPart,
-                                  MailPart, NodePart, Part, StatusReport, TimedPart)
+                                  MailPart, NodePart, Part, StatusReport, TimedPart, neutral)
 
 _STATE_BY_LEVEL = {levels.CRITICAL: CRITICAL, levels.WARNING: WARNING, levels.NOTE: OK}
 
@@ -62,6 +63,11 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
         part.text = f"{service.name} is running on {node}" + (
             service.address and f" at {service.address}") + (
             f", since {when(since, now)}" if since else "")
+        members = {member.identifier for member in service.members}
+        of_members = [finding for finding in findings if finding.resource in members]
+        if degraded := _worst_finding(of_members, catalog.DEGRADED):
+            part.state = WARNING
+            part.text += f", but '{degraded.resource}' is degraded"
     elif any(map(topics.is_outage, findings)):
         part.state, part.text = CRITICAL, f"{service.name} is not running on any node"
     else:
@@ -93,8 +99,9 @@ def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, 
                 state, text = _STATE_BY_LEVEL[finding.level], finding.found
         if service.has_buddies:
             text = f"{service.name}: {text}"
-        return FlowPart(state, f"{text} (probed {duration(age)} ago)", result.time, result.tests,
+        part = FlowPart(state, f"{text} (probed {duration(age)} ago)", result.time, result.tests,
                         result.queue_age)
+        return part if part.has_delivered else neutral(part)
     if node is None:
         return FlowPart(text="not probed because the mail server is not running")
     if node != situation.here:
@@ -126,8 +133,9 @@ def takeover(situation: Situation, service: MailService, findings: Sequence[Find
     if compared is None or compared.unknown:
         return Part(text=f"Pacemaker would start the mail service on {names}; the nodes have not "
                     "been compared yet")
-    caveat = "" if set(others) <= set(compared.nodes) else ", as far as Pacemaker can tell"
-    return Part(OK, f"{names} can take over{caveat}")
+    if not set(others) <= set(compared.nodes):
+        return neutral(Part(OK, f"{names} can take over, as far as Pacemaker can tell"))
+    return Part(OK, f"{names} can take over")
 
 
 def nodes(situation: Situation, service: MailService) -> list[NodePart]:
@@ -167,7 +175,7 @@ def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
 def copy(situation: Situation) -> CopyPart:
     """Return the line that shows whether DRBD has a second copy."""
     if not any(resource.agent == mirrors.AGENT for resource in all_resources(situation.cib)):
-        return CopyPart(OK, "not needed: the nodes share the disk")
+        return neutral(CopyPart(OK, "not needed: the nodes share the disk"))
     states = situation.facts[situation.here].mirrors
     for name, problem in states.items():
         if problem:
@@ -208,34 +216,35 @@ def _witness_text(situation: Situation) -> str:
 
 
 def certificate(compared: Comparison | None, probed: tuple[ProbeResult, float] | None,
-                findings: Sequence[Finding]) -> TimedPart:
+                findings: Sequence[Finding], now: float) -> TimedPart:
     """Return the line that shows the earliest expiry of a certificate, in a file or at a port."""
     expiries = list(compared.certificates.values()) if compared else []
     if probed:
         expiries += [presented.expiry for presented in probed[0].certificates]
     if not expiries:
-        return TimedPart(OK, "none configured") if compared else TimedPart(text="not read yet")
+        return neutral(TimedPart(OK, "none found")) if compared else TimedPart(text="not read yet")
     expiry = min(expiries)
     worst = _worst_finding(findings, catalog.CERTIFICATE)
     if worst:
         return TimedPart(_STATE_BY_LEVEL[worst.level], worst.found, expiry)
-    return TimedPart(OK, f"valid until {time.strftime('%Y-%m-%d', time.gmtime(expiry))}", expiry)
+    day = time.strftime("%Y-%m-%d", time.gmtime(expiry))
+    if expiry <= now:       # the administrator ignores that finding
+        return neutral(TimedPart(OK, f"expired on {day}", expiry))
+    return TimedPart(OK, f"valid until {day}", expiry)
 
 
-def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situation | None
-           ) -> Part:
+def alerts(report: StatusReport, settings: WatchSettings, last_run: float,
+           situation: Situation | None) -> Part:
     """Return the line that shows where alerts go.
 
-    If none are configured, the state is unknown, because a monitoring system may be sending them.
+    If this node sends none, the state is unknown, because a monitoring system may be sending them.
+
+    last_run: when this node's timer last decided about alerts; 0 if it has not done so.
     """
-    worst = _worst_finding(findings, catalog.ALERT_FAILED, catalog.WATCH_SETTINGS,
-                           catalog.WATCH_DIFFERS)
-    if worst:
-        return Part(WARNING, worst.found)
-    if settings.has_alerts and (situation is None or situation.facts[situation.here].has_timer):
-        return Part(OK, delivery.describe(settings))
     if settings.has_alerts:
-        return Part(text=f"none are sent; on both nodes: {ENABLE_TIMER_COMMAND}")
+        return _configured_alerts(report, settings, last_run, situation)
+    if invalid := _worst_finding(report.findings, catalog.WATCH_SETTINGS):
+        return Part(WARNING, invalid.found)
     if situation and any(alert.get("path") == ALERT_PROGRAM
                          for alert in situation.cib.section("alerts")):
         return Part(text="only for Pacemaker events, and only through the mail queue; "
@@ -243,11 +252,28 @@ def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situ
     return Part(text="none are sent; 'mailha setup' can configure them")
 
 
+def _configured_alerts(report: StatusReport, settings: WatchSettings, last_run: float,
+                       situation: Situation | None) -> Part:
+    if stopped := _worst_finding(report.findings, catalog.PROBE_OLD):
+        return Part(WARNING, stopped.found)
+    silence = abs(report.time - last_run)
+    if situation and not situation.facts[situation.here].has_timer:
+        return Part(text=f"none are sent; on both nodes: {ENABLE_TIMER_COMMAND}")
+    if not last_run:
+        return Part(text=f"the timer on {report.node} has not run yet")
+    if silence > MAX_AGE:
+        return Part(text=f"the timer on {report.node} has not run for {duration(silence)}; "
+                    "'systemctl status mailha-watch.timer' shows why")
+    worst = _worst_finding(report.findings, catalog.ALERT_FAILED, catalog.WATCH_SETTINGS,
+                           catalog.WATCH_DIFFERS, catalog.NOT_PROBED)
+    return Part(WARNING, worst.found) if worst else Part(OK, delivery.describe(settings))
+
+
 def last_failover(recorded: Iterable[Failover | None], now: float) -> TimedPart:
     """Return the latest of the failovers that the nodes have recorded."""
     last = max(filter(None, recorded), default=None)
     if last is None:
-        return TimedPart(OK, "none recorded")
+        return neutral(TimedPart(OK, "none recorded"))
     return TimedPart(OK, f"{when(last.time, now)}, to {last.target} after a failure on "
                      f"{last.source}", last.time)
 
@@ -256,7 +282,7 @@ def last_drill(recorded: Iterable[float | None], now: float) -> TimedPart:
     """Return the latest of the drills that the nodes have recorded."""
     last = max(filter(None, recorded), default=None)
     return TimedPart(OK, when(last, now), last) if last \
-        else TimedPart(OK, "none recorded; 'mailha drill' tests a failover")
+        else neutral(TimedPart(OK, "none recorded; 'mailha drill' tests a failover"))
 
 
 def describe_mail_flow(report: StatusReport) -> str:

@@ -49,7 +49,7 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
     elif isinstance(view, View) and view.active and view.active != view.situation.here \
             and not here:
         try:
-            result = _query_node(machine, view.active, probe=probe)
+            result = query_node(machine, view.active, probe=probe)
         except errors.MailhaError as error:
             query_error = f"the state on {view.active}: {error}"
     if result is None:
@@ -81,7 +81,7 @@ def wait_for_mail_flow(machine: Machine) -> StatusReport:
     return result
 
 
-def _query_node(machine: Machine, node: str, *, probe: bool) -> StatusReport | None:
+def query_node(machine: Machine, node: str, *, probe: bool) -> StatusReport | None:
     """Return the report of the active node; None if there is no way to log in there.
 
     Raises errors.MailhaError.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import Any, TypeVar
 
 from mailha.common import errors
 from mailha.findings.finding import Finding
@@ -33,10 +33,21 @@ class Part:
     """One line of the status screen.
 
     state: one of mailha.flow.result.STATES.
+    is_neutral: True if the state is OK only because no problem is known. Nothing was seen to work.
     """
 
     state: str = UNKNOWN
     text: str = "unknown"
+    is_neutral: bool = field(default=False, init=False)
+
+
+AnyPart = TypeVar("AnyPart", bound=Part)
+
+
+def neutral(part: AnyPart) -> AnyPart:
+    """Mark a line as neutral, unless it shows a problem or a doubt. Return the line."""
+    part.is_neutral = part.state == OK
+    return part
 
 
 @dataclass

@@ -18,7 +18,7 @@ from mailha.site.history import SkippedRun
 from mailha.site.schedule import Schedule
 from mailha.status.comparison import Comparison
 from mailha.status.parts import when
-from mailha.status.report import ServedPart
+from mailha.status.report import ServedPart, neutral
 
 
 def part(situation: Situation, compared: Comparison | None, now: float) -> ServedPart:
@@ -38,7 +38,7 @@ def part(situation: Situation, compared: Comparison | None, now: float) -> Serve
     elif ordered:
         line.next_switchover = ordered.next_run(now)
         line.text += f"; next switchover {when(line.next_switchover, now)}"
-    return line
+    return line if line.time else neutral(line)
 
 
 def findings(ordered: Schedule | None, skipped: SkippedRun | None, now: float) -> Iterator[Finding]:

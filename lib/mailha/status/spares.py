@@ -11,7 +11,7 @@ from mailha.flow.result import CRITICAL, OK, WARNING, duration
 from mailha.site import spare
 from mailha.site.spare import SpareContact, SpareSettings
 from mailha.status.parts import when
-from mailha.status.report import SparePart
+from mailha.status.report import SparePart, neutral
 
 MAX_INTERVALS = 4
 """A copy is old after so many intervals."""
@@ -29,7 +29,7 @@ def describe(
 ) -> tuple[SparePart, list[Finding]]:
     """Return the line, and the findings that the administrator does not ignore."""
     if settings is None:
-        return SparePart(OK, "none; 'mailha spare' keeps a copy at a second location"), []
+        return neutral(SparePart(OK, "none; 'mailha spare' keeps a copy at a second location")), []
     contact = spare.contact_with(settings, recorded)
     state = contact.state
     copy = f"copy {duration(now - contact.copied)} old" if contact.copied else "no complete copy"
@@ -39,12 +39,14 @@ def describe(
     if state.proof_failure:
         test = "the last restore test has failed"
     text = "it serves, and accepts no copy" if state.is_serving else f"{copy}; {test}"
-    findings = [found for found in _find(settings, contact, now) if found.check not in ignored]
+    problems = _find(settings, contact, now)
+    findings = [found for found in problems if found.check not in ignored]
     line = SparePart(OK, f"{settings.host}: {text}", contact.copied, settings.host, state.proved)
     line.has_proof_failed, line.is_serving = bool(state.proof_failure), state.is_serving
     if findings:
         line.state = CRITICAL if state.is_serving else WARNING
-    return line, findings
+    is_proven = contact.copied and state.proved and not problems
+    return line if is_proven else neutral(line), findings
 
 
 def _find(settings: SpareSettings, contact: SpareContact, now: float) -> list[Finding]:

@@ -19,6 +19,8 @@ MAX_REMEDIES = 3
 
 MARKS = {OK: "ok", UNKNOWN: "?", WARNING: "WARN", CRITICAL: "CRIT"}
 
+NEUTRAL_MARK = "-"
+
 _RECORDED = (catalog.MAIL_FLOW, catalog.VERSION_DIFFERS, catalog.USER_DIFFERS, catalog.FILE_DIFFERS,
              catalog.GROUPS_DIFFER, catalog.SITE_DIFFERS, catalog.WATCH_DIFFERS)
 """The usual findings that stay on the screen after a repair, until the timer has run again."""
@@ -39,7 +41,9 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
         yield ""
         for title, part in _rows(report, tests):
             first, *rest = _wrap(part.text, f"{title:<13} ", 5)
-            yield paint(part.state, f"{MARKS[part.state]:<4}") + first[4:]
+            mark = f"{NEUTRAL_MARK:<4}" if part.is_neutral \
+                else paint(part.state, f"{MARKS[part.state]:<4}")
+            yield mark + first[4:]
             yield from rest
     findings = [finding for finding in report.findings
                 if finding.level != NOTE

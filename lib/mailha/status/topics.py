@@ -16,17 +16,24 @@ from mailha.findings.catalog import FENCING, MAIL, SPARE, STANDBY, WITNESS
 from mailha.findings.finding import CRITICAL, NOTE, Finding
 from mailha.findings.readiness import rules_out_takeover
 
-ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, catalog.DISK_SPACE.topic, WITNESS, SPARE)
-"""The topics that the active node can judge without an answer from the standby."""
+_ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, catalog.DISK_SPACE.topic, WITNESS, SPARE)
 
 GRACE_PERIOD = 15 * 60.0
 """How long an alert is held back for planned work, such as a reboot and its resync, in seconds."""
 
 NO_FAILOVER = "no failover is possible"
 
+_LACKS_SERVICE = "is degraded: running without "
+"""Is in the finding about a resource that has started without one of its services."""
+
 _NODE_AWAY = (catalog.NODE_OFFLINE, catalog.NODE_STANDBY, catalog.NO_CLUSTER)
 _MAIL_DOWN = (catalog.NOT_RUNNING, catalog.STOPPED, catalog.QUORUM, catalog.ADDRESS_UNREACHABLE)
 _FROM_MONITORS = (catalog.DEGRADED, catalog.GUARD_DEGRADED, catalog.SYNC_DEGRADED)
+
+
+def is_judged_by_active_node(topic: str) -> bool:
+    """Return True if a topic of problems() needs no answer from the standby."""
+    return topic.partition(" ")[0] in _ACTIVE_NODE_TOPICS
 
 
 def without_consequences(findings: Collection[Finding]) -> list[Finding]:
@@ -86,13 +93,16 @@ def problems(findings: Collection[Finding], *, was_fault: bool, is_updating: boo
     by_topic: dict[str, Problem] = {}
     for finding in sorted(findings, key=order):
         kind, weight = finding.kind, severity(finding)
+        # No other problem of the mail may hide this one: it is their cause, and names its own.
+        is_cause = kind is catalog.DEGRADED and _LACKS_SERVICE in finding.found
+        topic = f"{kind.topic} {finding.resource}" if is_cause else kind.topic
         if weight or kind in (catalog.DISK_SPACE, catalog.OWN_DISK_SPACE):
-            by_topic.setdefault(kind.topic, Problem(
-                kind.topic, weight or WARN, headline(finding),
+            by_topic.setdefault(topic, Problem(
+                topic, weight or WARN, headline(finding),
                 _grace_period(finding, was_fault, is_updating),
                 is_confirmed=kind in (catalog.MAIL_FLOW, catalog.SYNC_OVERWRITTEN),
                 is_fading=not weight,
-                is_outage=is_outage(finding), lags=kind in _FROM_MONITORS))
+                is_outage=is_outage(finding), lags=kind in _FROM_MONITORS, is_cause=is_cause))
     return list(by_topic.values())
 
 

@@ -4,16 +4,21 @@
 The timer runs on both nodes, but only the active node probes and sends the alerts. If no node is
 active, the online node whose name sorts first sends them. A node that sees no cluster sends its own
 alerts, so a split cluster may send an alert twice.
+
+The other node sends in its place while that timer does not run, and delivers the alerts that it
+cannot deliver.
 """
 
 from __future__ import annotations
 
 import contextlib
 import time
-from typing import Callable
+from dataclasses import replace
+from typing import Callable, Mapping
 
-from mailha.alerts import delivery, records, states
+from mailha.alerts import delivery, notices, records, states
 from mailha.alerts.delivery import Alert
+from mailha.alerts.notices import Notice
 from mailha.alerts.records import AlertRecord
 from mailha.check import services
 from mailha.check.safety import QUERY_TIMEOUT
@@ -25,16 +30,22 @@ from mailha.flow import result
 from mailha.node.machine import Machine
 from mailha.site import history, monitor_pause, reach, routed, watch_settings
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import comparison, gather, late_disks, parts, prometheus, text, topics
+from mailha.status import (comparison, gather, late_disks, parts, prometheus, remote, text, timers,
+                           topics)
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
-from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE_PERIOD
+from mailha.status.topics import GRACE_PERIOD
 
 FENCING_WAIT = 30.0
 """Seconds after which a lost node that is still not fenced causes an alert in the same run."""
 
 MAX_QUEUED_ALERTS = 20
 """The maximum number of unsent alerts to keep. The oldest ones are dropped."""
+
+HOUR = 3600.0
+
+RUN_INTERVAL = 65.0
+"""The timer's interval with its inaccuracy, in seconds."""
 
 Log = Callable[[str], None]
 
@@ -76,7 +87,7 @@ def run(machine: Machine, log: Log) -> View | Finding:
     if settings.has_alerts:
         _decide_and_send_alerts(machine, settings, view, report, log)
     else:
-        machine.files.remove(records.FILE)
+        notices.withdraw(machine)
     if settings.prometheus_file:
         machine.files.write_atomic(settings.prometheus_file, prometheus.render(report).encode())
     return view
@@ -101,17 +112,37 @@ def _wait_for_fencing(machine: Machine, view: View | Finding) -> View | Finding:
     return view
 
 
-def _sends_alerts(view: View | Finding) -> bool:
+def _report_for_alerts(machine: Machine, settings: WatchSettings, view: View | Finding,
+                       own: StatusReport, record: AlertRecord) -> StatusReport | None:
+    """Return the report that this node must alert about; None if another node does that."""
     if isinstance(view, Finding):
-        return True
-    here, online = view.situation.here, view.situation.status.online
-    return here == (view.active or min(online))
+        return own
+    sender = view.active or min(view.situation.status.online)
+    if sender == view.situation.here:
+        return own
+    silence = record.silences[sender]
+    if silence.seconds < timers.ASK_AFTER:
+        return None
+    try:
+        answer = remote.query_node(machine, sender, probe=False)
+    except errors.MailhaError:
+        answer = None
+    # Two senders that see different problems would keep contradicting each other. So a node that
+    # has never given a sign, and does not answer, counts as sending.
+    is_needed = timers.sends_no_alerts(answer) if answer else notices.has_stopped(silence)
+    return timers.on_behalf_of(sender, answer or own, own, settings.ignored) if is_needed else None
 
 
 def _decide_and_send_alerts(machine: Machine, settings: WatchSettings, view: View | Finding,
-                            report: StatusReport, log: Log) -> None:
-    record = records.load(machine)
-    if _sends_alerts(view):
+                            own: StatusReport, log: Log) -> None:
+    others = notices.read(machine)
+    record = notices.own_record(machine, others.pop(own.node, None))
+    records.update_ledger(machine, record)
+    peers = set(view.situation.status.online) - {own.node} if isinstance(view, View) else set()
+    notices.follow_beats(record, others, peers, machine.clock.monotonic())
+    _drop_relayed(record, others)
+    report = _report_for_alerts(machine, settings, view, own, record)
+    if report:
         observation = _observe(machine, view, report, record.ledger)
         decision = states.decide(record.ledger, record.runs, observation, machine.clock.monotonic(),
                                  report.time)
@@ -121,10 +152,52 @@ def _decide_and_send_alerts(machine: Machine, settings: WatchSettings, view: Vie
     else:
         record.runs.clear()
     # Save first, so that the alert is not lost if this run is killed while sending.
-    records.save(machine, record)
-    if record.outbox:
+    if not notices.save(machine, record):
+        _send_without_memory(machine, settings, own, record.save_error, log)
+        return
+    records.share_ledger(machine, record)
+    if record.outbox or record.relayed or any(notice.waiting for notice in others.values()):
         _send(machine, settings, record, log)
-        records.save(machine, record)
+        _relay(machine, settings, record, others, own.node, log)
+        notices.save(machine, record)
+
+
+def _drop_relayed(record: AlertRecord, others: Mapping[str, Notice]) -> None:
+    """Take the alerts out of the outbox that another node has delivered."""
+    for notice in others.values():
+        record.outbox = [alert for alert in record.outbox
+                         if notices.digest(alert) not in notice.relayed]
+
+
+def _relay(machine: Machine, settings: WatchSettings, record: AlertRecord,
+           others: Mapping[str, Notice], here: str, log: Log) -> None:
+    """Deliver the alerts that other nodes could not deliver, each once."""
+    relayed = []
+    for node, notice in others.items():
+        if notice.waiting is None:
+            continue
+        digest = notices.digest(notice.waiting)
+        if digest not in record.relayed:
+            remark = f"{here} has delivered this alert, because {node} could not: {notice.error}"
+            alert = replace(notice.waiting, body=f"{notice.waiting.body}\n{remark}\n", node=here)
+            try:
+                delivery.send(machine, settings, alert)
+            except errors.Failed:
+                continue        # the other node keeps the alert, and reports the failure
+            log(f"alert of {node}: {alert.subject}")
+        relayed.append(digest)
+    record.relayed = relayed
+
+
+def _send_without_memory(machine: Machine, settings: WatchSettings, report: StatusReport,
+                         reason: str, log: Log) -> None:
+    """Send the report at each full hour, because no run can know what an earlier one has sent."""
+    subject = f"the timer on {report.node} cannot save its results: {reason}"
+    log(subject)
+    if report.time % HOUR < RUN_INTERVAL:
+        state = result.CRITICAL if report.state == result.CRITICAL else result.WARNING
+        alert = _compose(states.Decision(subject, state, []), report)
+        _send(machine, settings, AlertRecord(outbox=[alert]), log)
 
 
 def _observe(machine: Machine, view: View | Finding, report: StatusReport,
@@ -155,7 +228,7 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport,
         current = {problem.topic for problem in problems}
         problems += [states.Problem(topic, reported.severity, reported.headline, is_fading=True)
                      for topic, reported in ledger.reported.items()
-                     if topic not in (*current, *ACTIVE_NODE_TOPICS)]
+                     if topic not in current and not topics.is_judged_by_active_node(topic)]
     fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {summary}")
                     for moment, node in view.fencings() if report.time - moment < GRACE_PERIOD),
                    None)
