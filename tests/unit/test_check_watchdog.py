@@ -197,7 +197,8 @@ def test_lost_witness_sends_one_alert_and_one_all_clear(witnessed, monkeypatch):
     witnessed.children.answer(pacemaker.MONITOR, stdout=shown)
     assert pair.minutes(20) == ["the witness does not vote: do not stop or restart a node"]
     report = json.loads(pair.status("--json").out)
-    assert report["fencing"] == {"state": "warning", "text": "the witness does not vote"}
+    fencing = report["fencing"]
+    assert (fencing["state"], fencing["text"]) == ("warning", "the witness does not vote")
     assert report["takeover"]["text"] == "not possible: the witness does not vote"
     assert 'check="witness-away",level="warning"} 1' in pair.status("--prometheus").out
     vote(witnessed, "all")

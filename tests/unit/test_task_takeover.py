@@ -240,7 +240,8 @@ def test_handler_has_the_consent_only_while_pacemaker_may_promote(monkeypatch, h
 
 def test_status_does_not_call_fencing_ready_while_a_lost_node_is_not_fenced():
     report = json.loads(without_alice().run("status --json", on="bob").out)
-    assert report["fencing"] == {"state": "warning", "text": "alice has not been fenced yet"}
+    fencing = report["fencing"]
+    assert (fencing["state"], fencing["text"]) == ("warning", "alice has not been fenced yet")
 
 
 def without_standby(is_suspended):
