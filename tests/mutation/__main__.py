@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Try a sample of the mutants, each against its related unit tests, in a copy of the checkout."""
+"""Try mutants, each against its related unit tests, in a copy of the checkout."""
 
 import argparse
 import collections
@@ -17,12 +17,13 @@ import tempfile
 import time
 from pathlib import Path
 
+from mutation import complete
 from mutation.mutants import population
 from mutation.related import RelatedTests
+from mutation.trials import Trials, start_pytest
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-# The limit for one test. It is long, because a busy machine must not count as a noticed break.
-TEST_SECONDS = 180
+RESULTS = ("killed", "timed out", "harmless", "survived")
 
 
 def parse_arguments():
@@ -30,6 +31,9 @@ def parse_arguments():
     parser.add_argument("report", type=Path, help="the file to write, with a line for each mutant")
     parser.add_argument("--seed", default="1")
     parser.add_argument("--sample", type=int, default=100, help="the number of mutants")
+    parser.add_argument(
+        "--complete", action="store_true", help=f"no sample, but all mutants of {complete.MODULES}"
+    )
     parser.add_argument("--only", default="", metavar="REGEX", help="such as services/stop.py")
     parser.add_argument("--others", type=Path, metavar="REPORT", help="leave out its mutants")
     parser.add_argument("--again", type=Path, metavar="REPORT", help="try only its survivors")
@@ -66,96 +70,93 @@ def copy_checkout(copy):
             (copy / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(CHECKOUT / name, copy / name, follow_symlinks=False)
     subprocess.run(["chmod", "-R", "a+rX,go-w", copy.parent], check=True)
-    compileall.compile_dir(copy, quiet=2)
+    compileall.compile_dir(copy / "lib", quiet=2)
 
 
-def pytest(copy, *arguments, **environment):
-    command = [copy / "tests/mutation/confine", sys.executable, "-m", "pytest", "-q", "--tb=line"]
-    options = ["-rfE", "--assert=plain", "-pno:cacheprovider", f"--timeout={TEST_SECONDS}"]
-    return subprocess.run(
-        [*command, *options, *arguments],
-        cwd=copy,
-        env={"PATH": os.environ["PATH"], "PYTHONPATH": "tests", **environment},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        errors="replace",
-    )
-
-
-def measure(copy):
-    """Run all unit tests once, to learn which lines each of them runs."""
+def measure(copy, test_files):
+    """Run the tests once, to learn which lines each of them runs."""
     measurements = copy.parent / "measurements"
     measurements.mkdir()
     shutil.chown(measurements, "nobody")
-    output = pytest(copy, "-pmutation.measuring", MEASUREMENTS=measurements).stdout
+    with start_pytest(copy, "-pmutation.measuring", *test_files, MEASUREMENTS=measurements) as run:
+        output = run.communicate()[0]
     summary = re.findall(r"(?m)^(?:FAILED |ERROR |\d+ passed|\d+ failed).*", output)
     print("Without a mutant; a test that fails here is not used:", *summary, sep="\n")
     return RelatedTests(copy, measurements)
 
 
-def run_tests(copy, files):
-    """Return the result, and the first failure. `files` has a list of tests for each file."""
-    selected = copy.parent / "selected.json"
-    # Most mutants fail in the first file, and importing the others takes seconds.
-    for batch in filter(None, [files[:1], files[1:6], files[6:]]):
-        selected.write_text(json.dumps(list(itertools.chain(*batch))))
-        paths = [tests[0].partition("::")[0] for tests in batch]
-        # The tests of properties must draw the same examples in each run.
-        options = ["-x", "-pmutation.selecting", "--hypothesis-seed=0"]
-        finished = pytest(copy, *options, *paths, SELECTED=selected)
-        if finished.returncode != 0:
-            failure = re.search(r"(?m)^(FAILED|ERROR) .*|.*\n*\Z", finished.stdout)[0].strip()
-            return "timed out" if "Failed: Timeout" in finished.stdout else "killed", failure
-    return "survived", ""
-
-
-def trials(copy, mutants, related):
+def entries(copy, mutants, trials):
     """Try each mutant that is valid Python, and yield its entry for the report."""
     for mutant in mutants:
-        path = copy / mutant.path
-        source = path.read_text()
+        source = (copy / mutant.path).read_text()
         changed = mutant.apply(source)
         try:
-            compile(changed, path, "exec")
+            compile(changed, mutant.path, "exec")
         except SyntaxError:
             continue
-        started, files = time.monotonic(), related.of(mutant)
-        original = path.rename(copy.parent / "original")  # keeps its time, and so its .pyc
-        path.write_text(changed)
-        result, failure = run_tests(copy, files)
-        original.rename(path)
+        started = time.monotonic()
+        result, failure = trials.run(mutant, changed)
         diff = difflib.unified_diff(source.split("\n"), changed.split("\n"), n=0, lineterm="")
         yield {
             "mutant": mutant.name,
             "result": result,
             "place": f"{mutant.path}:{mutant.lines[-1]}",
             "change": list(diff)[3:],
-            "tests": sum(map(len, files)),
             "failure": failure,
             "seconds": round(time.monotonic() - started, 1),
         }
 
 
+def write_report(path, entries):
+    """Write the report, and print what needs attention. Return each module's results."""
+    harmless = complete.harmless_mutants(CHECKOUT)
+    scores = collections.defaultdict(collections.Counter)
+    with path.open("w") as report:
+        for entry in entries:
+            is_listed = entry["mutant"] in harmless
+            if entry["result"] == "survived" and is_listed:
+                entry["result"] = "harmless"
+            elif entry["result"] == "survived":
+                print(f"{entry['place']} survived", entry["mutant"], *entry["change"], sep="\n")
+            elif is_listed:
+                print(f"{complete.HARMLESS} need not list {entry['mutant']}")
+            print(json.dumps(entry), file=report, flush=True)
+            scores[entry["place"].partition(":")[0]][entry["result"]] += 1
+    return scores
+
+
+def describe(score):
+    return ", ".join(f"{score[result]} {result}" for result in RESULTS)
+
+
 def main():
     arguments = parse_arguments()
     os.umask(0o022)
-    score = collections.Counter()
     with tempfile.TemporaryDirectory(prefix="mailha-mutation-", dir="/var/tmp") as directory:
         copy = Path(directory, "copy")
         copy_checkout(copy)
-        mutants = choose(population(copy), arguments)
+        if arguments.complete:
+            mutants = choose(complete.population(copy), arguments)
+            mutants.sort(key=lambda mutant: (mutant.path, mutant.lines[-1]))
+            test_files = complete.test_files(copy, {mutant.path for mutant in mutants})
+            sample = len(mutants)
+        else:
+            mutants = choose(population(copy), arguments)
+            test_files = ["tests/unit"]
+            sample = arguments.sample
+        if not mutants:
+            raise SystemExit("No mutant matches the options")
         print(f"Choosing from {len(mutants)} mutants")
-        entries = trials(copy, mutants, measure(copy))
-        with arguments.report.open("w") as report:
-            for entry in itertools.islice(entries, arguments.sample):
-                print(json.dumps(entry), file=report, flush=True)
-                score[entry["result"]] += 1
-                if entry["result"] == "survived":
-                    print(f"{entry['place']} survived {entry['tests']} tests")
-                    print(*entry["change"], sep="\n")
-    print(", ".join(f"{score[result]} {result}" for result in ("killed", "survived", "timed out")))
+        with Trials(copy, test_files, measure(copy, test_files)) as trials:
+            tried = itertools.islice(entries(copy, mutants, trials), sample)
+            scores = write_report(arguments.report, tried)
+    if arguments.complete:
+        for path in sorted(scores):
+            print(f"{path}: {describe(scores[path])}")
+    total = sum(scores.values(), collections.Counter())
+    print(describe(total))
+    return 1 if arguments.complete and total["survived"] else 0
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

@@ -4,11 +4,12 @@
 import ast
 import collections
 import configparser
+import functools
+import pickle
 import re
 from dataclasses import dataclass
 
 from cosmic_ray.ast import ast_nodes, get_ast
-from cosmic_ray.mutating import mutate_code
 
 from mutation.operators import all_operators
 
@@ -25,18 +26,42 @@ class Mutant:
     """name: identifies the mutant in later commits too, while its line has the same text.
 
     lines: those of its statement, up to the change.
+    function_line: the first line of the outermost function around it, with its decorators.
     imported_as: the name of the constant or the default's function, if it runs only at the import.
+    route: the numbers of the children that lead from the root of the syntax tree to the node.
+    index: the number of the change, among those that the operator makes of that node.
     """
 
     name: str
     path: str
     lines: range
+    function_line: int
     imported_as: str
     operator: str
-    occurrence: int
+    route: tuple
+    index: int
 
     def apply(self, source):
-        return mutate_code(source, OPERATORS[self.operator], self.occurrence)
+        tree = pickle.loads(_pickled_tree(source))
+        node = tree
+        for child in self.route:
+            node = node.children[child]
+        siblings = node.parent.children
+        siblings[self.route[-1]] = OPERATORS[self.operator].mutate(node, self.index)
+        return tree.get_code()
+
+
+@functools.cache
+def _pickled_tree(source):
+    """Each mutant needs a tree of its own, and parsing is slower than most trials."""
+    return pickle.dumps(get_ast(source))
+
+
+def _route_to(node):
+    if node.parent is None:
+        return ()
+    identities = list(map(id, node.parent.children))
+    return (*_route_to(node.parent), identities.index(id(node)))
 
 
 def population(checkout):
@@ -50,27 +75,34 @@ def population(checkout):
                 names[f"lib/mailha/{module}.py"].update(value.split())
     mutants = []
     for path in sorted(names):
-        mutants += _mutants_of(path, (checkout / path).read_text(), names[path])
+        mutants += mutants_of(checkout, path, names[path], with_messages=False)
     return mutants
 
 
-def _mutants_of(path, source, names):
+def mutants_of(checkout, path, names=frozenset("*"), *, with_messages=True):
+    """Yield the mutants of the named definitions of one module."""
+    source = (checkout / path).read_text()
     tree, lines = ast.parse(source), source.split("\n")
     definitions = _reached(path, tree, names)
-    messages = list(_messages_and_types(tree))
+    ignored = list(_docstrings_and_types(tree))
+    if not with_messages:
+        ignored += _messages(tree)
     nodes = list(ast_nodes(get_ast(source)))
     repeats = collections.Counter()
     for kind, operator in OPERATORS.items():
         changes = []
         for node in nodes:
-            changes += [(node, start) for start, _ in operator.mutation_positions(node)]
-        for occurrence, (node, start) in enumerate(changes):
-            owners = [name for name, part in definitions if _contains(part, start)]
-            if not owners or any(_contains(part, start) for part in messages):
+            for index, (start, _) in enumerate(operator.mutation_positions(node)):
+                changes.append((node, index, start))
+        for node, index, start in changes:
+            owners = [(name, part) for name, part in definitions if _contains(part, start)]
+            if not owners or any(_contains(part, start) for part in ignored):
                 continue
             if node.parent.type == "parameters":
                 continue  # Cosmic Ray takes the bare * of a signature for a multiplication
-            name = f"{path} {owners[-1]} {kind}: {lines[start[0] - 1].strip()}"
+            owner, definition = owners[-1]
+            heads = [*getattr(definition, "decorator_list", []), definition]
+            name = f"{path} {owner} {kind}: {lines[start[0] - 1].strip()}"
             repeats[name] += 1
             statement = node.search_ancestor("simple_stmt") or node
             function = node.search_ancestor("funcdef")
@@ -79,9 +111,11 @@ def _mutants_of(path, source, names):
                 name=f"{name} #{repeats[name]}",
                 path=path,
                 lines=range(statement.start_pos[0], start[0] + 1),
-                imported_as="" if is_in_body else owners[-1],
+                function_line=heads[0].lineno,
+                imported_as="" if is_in_body else owner,
                 operator=kind,
-                occurrence=occurrence,
+                route=_route_to(node),
+                index=index,
             )
 
 
@@ -118,8 +152,8 @@ def _used_names(definition):
             yield node.attr
 
 
-def _messages_and_types(tree):
-    """Yield the nodes that only make a message, and the docstrings and annotations."""
+def _messages(tree):
+    """Yield the nodes that only make a message."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Call) and MESSAGE_CALL.fullmatch(ast.unparse(node.func)):
             yield node
@@ -127,10 +161,14 @@ def _messages_and_types(tree):
             yield node
         elif isinstance(node, ast.JoinedStr):
             yield node
-        elif isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
-            yield node
         elif isinstance(node, ast.Raise) and node.exc:
             yield node.exc
+
+
+def _docstrings_and_types(tree):
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            yield node
         yield from filter(None, [getattr(node, "annotation", None), getattr(node, "returns", None)])
 
 

@@ -10,7 +10,7 @@ from cosmic_ray.operators.operator import Operator
 CORE = re.compile(
     r"""core/(
     ReplaceComparisonOperator_(Eq_NotEq|NotEq_Eq|Lt_LtE|LtE_Lt|Gt_GtE|GtE_Gt|Is_IsNot|IsNot_Is)
-    | ReplaceBinaryOperator_(Add_Sub|Sub_Add|Mul_Div|BitOr_BitAnd)
+    | ReplaceBinaryOperator_(Add_Sub|Sub_Add|Mul_Div|Div_Mul|BitOr_BitAnd)
     | ReplaceUnaryOperator_Delete_Not | AddNot | Replace(True|False|And|Or|Break|Continue)With\w+
     | ExceptionReplacer | NumberReplacer | ZeroIterationForLoop)""",
     re.VERBOSE,
@@ -75,6 +75,71 @@ class RemoveCondition(Rewrite):
             yield from without_each(node.children)
 
 
+class FixCondition(Rewrite):
+    """Make the condition of an "if" always true, or always false."""
+
+    def rewrites(self, node):
+        if node.type in ("if_stmt", "test", "comp_if"):
+            for keyword, condition in zip(node.children, node.children[1:]):
+                if keyword in ("if", "elif"):
+                    yield [condition], "True"
+                    yield [condition], "False"
+
+
+class Opposite(Rewrite):
+    """Call the opposite function, or test for the opposite of "in"."""
+
+    FUNCTIONS = {"max": "min", "min": "max", "any": "all", "all": "any"}
+
+    def rewrites(self, node):
+        if node.type == "name" and node.value in self.FUNCTIONS and node.get_next_leaf() == "(":
+            yield [node], self.FUNCTIONS[node.value]
+        elif node.type == "comparison":
+            for operator in node.children[1::2]:
+                words = operator.get_code(False).split()
+                if words[-1] == "in":
+                    yield [operator], "not in" if words == ["in"] else "in"
+
+
+class RemoveCall(Rewrite):
+    """Use a value without the call that limits, orders or normalizes it."""
+
+    FUNCTIONS = ("max", "min", "sorted", "reversed")
+    METHODS = ("lower", "strip", "rstrip", "lstrip", "on", "_replace")
+
+    def rewrites(self, node):
+        if node.type not in ("atom_expr", "power"):
+            return
+        function, *trailers = node.children
+        if function.get_code(False) in self.FUNCTIONS:
+            inner = trailers[0].children[1]
+            arguments = inner.children[::2] if inner.type == "arglist" else [inner]
+            for argument in arguments:
+                if not is_keyword_argument(argument):
+                    yield [function, trailers[0]], f"({argument.get_code(False)})"
+        for method, call in zip(trailers, trailers[1:]):
+            if method.get_last_leaf().value in self.METHODS and call.get_first_leaf() == "(":
+                yield [method, call], ""
+
+
+class RemoveArgument(Rewrite):
+    """Remove one keyword argument, so that its default applies."""
+
+    def rewrites(self, node):
+        if node.type == "arglist":
+            for argument, rewrite in zip(node.children[::2], without_each(node.children)):
+                if is_keyword_argument(argument):
+                    yield rewrite
+
+
+class RemoveWith(Rewrite):
+    """Run the block of a "with" without its context, such as a lock."""
+
+    def rewrites(self, node):
+        if node.type == "with_stmt" and node.children[1].type != "with_item":
+            yield node.children[:-2], "if True"
+
+
 class RemoveEntry(Rewrite):
     """Remove one entry of a list, set or dictionary, or of a tuple that is a table."""
 
@@ -119,6 +184,10 @@ class RemoveScriptLine(Rewrite):
             for index in range(1, len(lines) - 1):
                 if not self.SYNTAX.match(lines[index]):
                     yield [node], "\n".join([*lines[:index], ":", *lines[index + 1 :]])
+
+
+def is_keyword_argument(node):
+    return node.type == "argument" and node.children[1] == "="
 
 
 def is_in_table(node):

@@ -3,6 +3,7 @@
 
 import collections
 import functools
+import itertools
 import json
 import re
 from pathlib import Path
@@ -36,7 +37,21 @@ class RelatedTests:
         def rank(file):
             return -len(words.intersection(Path(file).stem.split("_"))), -len(files[file]), file
 
-        return [files[file] for file in sorted(files, key=rank)]
+        return list(itertools.chain(*(files[file] for file in sorted(files, key=rank))))
+
+    def runs_at_import(self, mutant):
+        """Return True if the changed statement also runs before the first test."""
+        by_line = self._tests_by_line(self._checkout / mutant.path)
+        return bool(mutant.imported_as) or any("" in by_line.get(line, ()) for line in mutant.lines)
+
+    def cpu_limit(self, test):
+        """Return the seconds of CPU after which a test counts as an endless loop."""
+        return 1 + 3 * self._slowest_of(test.partition("::")[0])
+
+    @functools.cache
+    def _slowest_of(self, file):
+        # Whichever test of a file runs first also pays for the fixtures that they share.
+        return max(seconds for test, seconds in self._seconds.items() if test.startswith(file))
 
     def _users_of(self, mutant):
         """Yield the tests that run a line with the constant's name, or whose file has the name."""
