@@ -328,13 +328,13 @@ def spoil_configuration(node: CyrusNode, damage: str) -> None:
 
 
 @pytest.mark.parametrize("damage", BAD)
-def test_unusable_configuration_refuses_start_but_passes_monitor(
+def test_unusable_configuration_refuses_start_and_degrades_the_monitor(
         node: CyrusNode, damage: str) -> None:
     serving(node)
     spoil_configuration(node, damage)
     for level in (0, 10):
         result = node.monitor(level=level)
-        assert result.code == 0 and "/etc/" in result.warnings[0], result
+        assert result.code == 190 and "/etc/" in result.reason, result
         assert "using the paths that were checked at the start" in result.warnings[0]
     result = node.start()
     assert result.code == 5 and "/etc/" in result.reason and "Traceback" not in result.err
@@ -357,7 +357,7 @@ def test_paths_of_the_start_are_checked_if_configuration_is_unreadable(node: Cyr
     node.put("/etc/imapd.conf", IMAPD_CONF.encode() + b"partition-b: /var/spool/cyrus/b\xe4r x\n")
     serving(node)
     spoil_configuration(node, "garbage")
-    assert node.monitor().code == 0
+    assert node.monitor().code == 190
     node.mount("/var/spool/cyrus/mail", "nfs4", "nas:/mail")
     result = node.monitor()
     assert result.code == 1 and "/var/spool/cyrus/mail" in result.reason
@@ -367,7 +367,7 @@ def test_damaged_marker_counts_as_running(node: CyrusNode) -> None:
     serving(node)
     spoil_configuration(node, "garbage")
     node.put("/run/mailha/cyrus-storage/cyrus_storage", b"\xff\0 what\n")
-    assert node.monitor().code == 0
+    assert node.monitor().code == 190
 
 
 def test_partition_added_after_start_is_checked(
@@ -446,6 +446,25 @@ def test_soft_nfs_refuses_the_start_and_leaves_a_running_server_alone(split: Cyr
     split.unmount("/var/lib/cyrus")
     split.mount("/var/lib/cyrus", "nfs4", "nas:/lib", "rw,hard")
     serving(split, policy="split")
+
+
+@pytest.mark.parametrize("automounter, mounted", [
+    ("/nas", []), ("/nas", ["/nas/archive"]), ("/nas", ["/nas/archive", "/nas/archive/old"]),
+    ("/nas/archive", ["/nas/archive"]), ("/nas/archive/old/user", []),
+    ("/nas/archive/old/user", ["/nas/archive/old/user"])])
+def test_automounter_has_one_verdict_whether_it_has_mounted_or_not(
+        split: CyrusNode, automounter: str, mounted: list[str]) -> None:
+    split.put("/etc/imapd.conf", SPLIT_CONF + "sievedir: /nas/archive/old\n")
+    split.mount("/nas", "nfs4", "nas:/")
+    serving(split, policy="split")
+    if "user" not in automounter:
+        split.unmount("/nas")
+    split.mount(automounter, "autofs", "/etc/auto.nas")
+    for point in mounted:
+        split.mount(point, "nfs4", f"nas:{point}")
+    result = split.monitor(policy="split")
+    assert result.code == 190 and "automount point" in result.reason
+    assert split.stop().code == 0 and split.start(policy="split").code == 5
 
 
 def test_split_allows_messages_on_nfs_with_a_warning(split: CyrusNode) -> None:
@@ -566,9 +585,8 @@ def test_path_that_cannot_be_checked_is_not_accepted(
 
     serving(node)
     monkeypatch.setattr(storage_check, step, fail)
-    if step == "check_path":        # only a start looks whether the paths exist
-        result = node.monitor()
-        assert result.code == 1 and "Input/output error" in result.reason
+    result = node.monitor()
+    assert result.code == 1 and "Input/output error" in result.reason
     node.stop()
     assert node.start().code == 1 and not node.running
 
@@ -809,6 +827,35 @@ def test_parameter_that_does_not_suit_the_node_is_degraded_until_it_is_corrected
         assert result.code == 190 and value in result.reason
         assert result.reason.startswith("the next start will be refused: ")
     assert node.do("reload-agent").code == node.monitor().code == 0
+
+
+def name_the_spool_by_a_link(node: CyrusNode) -> None:
+    node.link("/var/spool/imap", "/var/spool/cyrus/mail")
+    node.put("/etc/imapd.conf", IMAPD_CONF.replace("/var/spool/cyrus/mail", "/var/spool/imap"))
+
+
+def lose_the_mailbox_list(node: CyrusNode) -> None:
+    node.put("/var/lib/cyrus/db/skipstamp", "1234")
+    node.put("/var/spool/cyrus/mail/a/user/anna/cyrus.header", "x")
+
+
+@pytest.mark.parametrize("change, parameters", [
+    (name_the_spool_by_a_link, {"device": "/var/spool/cyrus=/dev/sdc"}),
+    (lose_the_mailbox_list, {}),
+    (lambda node: spoil_configuration(node, "missing include"), {}),
+    (lambda node: (node.root / "var/spool/cyrus/mail").rmdir(), {"require_mount": "false"}),
+    (lambda node: node.mount("/var/spool/cyrus/mail/user", "nfs4", "nas:/user"), {})])
+def test_monitor_and_validation_give_the_reason_of_the_next_start(
+        node: CyrusNode, change: Any, parameters: dict[str, str]) -> None:
+    serving(node, **parameters)
+    change(node)
+    monitored = node.monitor(**parameters)
+    validated = node.validate(level=10, **parameters)
+    assert node.probe(**parameters).code == node.stop().code == 0
+    started = node.start(**parameters)
+    assert (monitored.code, validated.code, started.code) == (190, 5, 5)
+    assert monitored.reason == f"the next start will be refused: {started.reason}"
+    assert validated.reason == started.reason
 
 
 def test_every_parameter_is_reloadable() -> None:

@@ -122,11 +122,20 @@ def test_automount_point_is_refused(tree: StorageTree) -> None:
         and "automounter" in verdict.remedy
 
 
-def test_disk_over_an_automount_point_is_a_warning(tree: StorageTree) -> None:
+def test_disk_over_an_automount_point_is_refused(tree: StorageTree) -> None:
     tree.mount(SPOOL, "autofs", "systemd-1", device="0:40")
     tree.mount(SPOOL, "ext4", "/dev/sdb1", device="8:17")
     verdict = check_path(tree)
-    assert verdict.fit and "managed by an automounter" in verdict.warnings[0]
+    assert not verdict.fit and verdict.mild and "automount point" in verdict.reason
+
+
+def test_disk_that_the_cluster_mounts_below_an_automounted_one_is_suitable(
+        tree: StorageTree) -> None:
+    """The upper disk is busy, so it never expires."""
+    tree.mount("/srv", "autofs", "systemd-1", device="0:40")
+    tree.mount("/srv", "ext4", "/dev/vda1", device="254:1")
+    tree.mount("/srv/mail", "ext4", "/dev/sdb1", device="8:17")
+    assert check_path(tree, "/srv/mail").fit
 
 
 def test_disk_mounted_below_nfs_is_a_warning(tree: StorageTree) -> None:

@@ -6,12 +6,13 @@ It belongs in the group between Filesystem and the mail service. A path that mee
 Only then does it create the marker, a file in /run which shows that the resource is running. The
 monitor action checks that these paths are still fit, as seen both by this node and by the running
 Cyrus. All parameters can be changed while Cyrus is running, because every action reads them again.
+The start, the monitor and the validation all learn from _assess() why a start would be refused.
 """
 
 from __future__ import annotations
 
 import os
-from typing import Iterable, Iterator, Sequence
+from typing import Iterable, Iterator, NamedTuple, Sequence
 
 from mailha.agent import next_start
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
@@ -160,6 +161,57 @@ def _key(target: StoragePath) -> tuple[str, str, bool]:
     return target.path, target.rule.name, target.rule.own_mount
 
 
+# Would a start be refused?
+
+class Assessment(NamedTuple):
+    """The state of the storage.
+
+    imapd: None if the configuration is unusable. There are no verdicts then.
+    refusal: why a start would fail now; None if it would succeed.
+    """
+
+    survey: Survey
+    imapd: Imapd | None
+    verdicts: list[Verdict]
+    refusal: errors.MailhaError | None
+
+
+def _assess(call: Call, machine: Machine, requirements: Requirements) -> Assessment:
+    """Apply every test of a start that writes nothing.
+
+    Raises errors.Failed if a path cannot be checked.
+    """
+    assessment = _assess_once(call, machine, requirements)
+    if assessment.refusal is None or not assessment.refusal.is_lasting:
+        return assessment
+    # Before Linux 5.8, mounts can be missing if the mount table changes while it is read. So check
+    # again before refusing: a refusal bans the node until a cleanup or failure-timeout.
+    return _assess_once(call, machine, requirements)
+
+
+def _assess_once(call: Call, machine: Machine, requirements: Requirements) -> Assessment:
+    survey = Survey(machine, timeout=call.time_left() * READ_TIME_FRACTION)
+    try:
+        imapd = config_reader.read_imapd(
+            machine, requirements.configuration, call.time_left() * READ_TIME_FRACTION,
+            requirements.partitions, survey.own_table)
+    except errors.MailhaError as error:
+        return Assessment(survey, None, [], error)
+    targets = requirements.targets(imapd)
+    verdicts = _check_paths(survey, requirements, targets)
+    storage_check.check_existence(machine, verdicts, call.time_left() * READ_TIME_FRACTION)
+    _raise_errors(verdicts)
+    try:
+        requirements.refuse_unknown_paths(targets)
+        reason, remedy = storage_check.describe_unfit(verdicts)
+        if reason:
+            raise errors.NotAllowedHere(reason, remedy=remedy)
+        files.require_list_of_mailboxes(machine, imapd, call.time_left() * READ_TIME_FRACTION)
+    except errors.NotAllowedHere as refusal:
+        return Assessment(survey, imapd, verdicts, refusal)
+    return Assessment(survey, imapd, verdicts, None)
+
+
 # start and validate-all
 
 def start(call: Call, machine: Machine) -> None:
@@ -213,24 +265,10 @@ def _require_fit(call: Call, machine: Machine, requirements: Requirements
     Raises errors.NotAllowedHere for an unfit path, for a parameter that does not match the
     configuration, and for a missing list of mailboxes.
     """
-    for _ in range(2):
-        # Before Linux 5.8, mounts can be missing if the mount table changes while it is read. So
-        # check again before refusing: a refusal bans the node until a cleanup or failure-timeout.
-        survey = Survey(machine, timeout=call.time_left() * READ_TIME_FRACTION)
-        imapd = config_reader.read_imapd(
-            machine, requirements.configuration, call.time_left() * READ_TIME_FRACTION,
-            requirements.partitions, survey.own_table)
-        targets = requirements.targets(imapd)
-        requirements.refuse_unknown_paths(targets)
-        verdicts = _check_paths(survey, requirements, targets)
-        if all(verdict.fit for verdict in verdicts):
-            break
-    storage_check.check_existence(machine, verdicts, call.time_left() * READ_TIME_FRACTION)
-    _raise_errors(verdicts)
-    reason, remedy = storage_check.describe_unfit(verdicts)
-    if reason:
-        raise errors.NotAllowedHere(reason, remedy=remedy)
-    files.require_list_of_mailboxes(machine, imapd, call.time_left() * READ_TIME_FRACTION)
+    _, imapd, verdicts, refusal = _assess(call, machine, requirements)
+    if refusal is not None:
+        raise refusal
+    assert imapd is not None
     return imapd, verdicts
 
 
@@ -285,14 +323,10 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
     if not marker.is_set():
         raise errors.NotRunning("it has not been started since this node booted, or was stopped")
     requirements = Requirements(call.parameters)
-    for _ in range(2):
-        # Before Linux 5.8, mounts can be missing if the mount table changes while it is read. So
-        # check again if a path seems unfit.
-        survey = Survey(machine, timeout=call.time_left() * READ_TIME_FRACTION)
-        verdicts = _check_paths(survey, requirements,
-                                _current_targets(call, survey, requirements, marker))
-        if all(verdict.fit for verdict in verdicts):
-            break
+    survey, imapd, verdicts, refusal = _assess(call, machine, requirements)
+    if imapd is None:
+        call.log.warning(f"{refusal}; using the paths that were checked at the start")
+        survey, verdicts = _check_marked_paths(call, machine, requirements, marker)
     _add_new_paths_to_marker(call, marker, verdicts)
     # The running Cyrus does not depend on requirements that were added after the start, so those
     # must not fail the monitor.
@@ -318,22 +352,21 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
     filesystem_errors = next((verdict.damage for verdict in verdicts if verdict.damage), "")
     if reason and any(verdict.is_outage for verdict in verdicts):
         _report_degraded(call, reason, remedy)      # the other node may still reach the disk
-    elif reason:
-        _report_degraded(call, f"{next_start.REFUSED}: {reason}", remedy)
+    elif refusal is not None and refusal.is_lasting:
+        _report_degraded(call, f"{next_start.REFUSED}: {refusal.reason}", refusal.remedy)
     elif filesystem_errors:
         _report_degraded(call, filesystem_errors, REPAIR_REMEDY)
 
 
-def _current_targets(call: Call, survey: Survey, requirements: Requirements, marker: Marker
-                     ) -> list[StoragePath]:
-    """Return the paths in the current configuration or, if that is unreadable, in the marker."""
-    try:
-        return requirements.targets(config_reader.read_imapd(
-            survey.machine, requirements.configuration, call.time_left() * READ_TIME_FRACTION,
-            requirements.partitions, survey.own_table))
-    except errors.MailhaError as error:
-        call.log.warning(f"{error}; using the paths that were checked at the start")
-        return marker.targets()
+def _check_marked_paths(call: Call, machine: Machine, requirements: Requirements, marker: Marker
+                        ) -> tuple[Survey, list[Verdict]]:
+    """Check the paths in the marker, twice if one seems unfit: see _assess()."""
+    for _ in range(2):
+        survey = Survey(machine, timeout=call.time_left() * READ_TIME_FRACTION)
+        verdicts = _check_paths(survey, requirements, marker.targets())
+        if all(verdict.fit for verdict in verdicts):
+            break
+    return survey, verdicts
 
 
 def _add_new_paths_to_marker(call: Call, marker: Marker, verdicts: Sequence[Verdict]) -> None:
@@ -456,8 +489,8 @@ other node can try. This node is then banned until a cleanup, or until failure-t
 dead NFS server cannot delay the result.
 
 The monitor action repeats these checks (depth 0), including in the mount namespace of the running
-Cyrus. It fails if a path has become unfit since the start. It reports "degraded" for a new path
-that would make the next start fail, and for errors that ext4 has recorded. At depth 10, it writes a
+Cyrus. It fails if a path has become unfit since the start. It reports "degraded" for anything else
+that would refuse the next start, and for errors that ext4 has recorded. At depth 10, it writes a
 temporary file to each disk. A full disk is reported as "degraded". An unresponsive disk is reported
 as "degraded" for two minutes, and then makes the monitor fail; iSCSI and multipath may be given
 more time. If the resource has not been started since the node booted, the monitor reports "not

@@ -57,7 +57,7 @@ class Verdict:
     fit: True if the rule is met. If not, reason and remedy describe the problem and what to do.
     mild: True if the path is unfit, but a running mail server can keep working. This is the case if
         the only problem is a mount of the wrong type below the path, or a device other than the
-        configured one, or a soft NFS mount, or an outage.
+        configured one, or a soft NFS mount, an automounter, a missing path, or an outage.
     is_outage: True if its multipath map has no path.
     damage: the errors that the file system has recorded, "" for none.
     warnings: settings that are allowed but not recommended.
@@ -262,6 +262,7 @@ def _handle_missing_path(verdict: Verdict) -> None:
             f"'{verdict.mount_point}': it would start empty; is that the right disk?")
         return
     verdict.fit = False
+    verdict.mild = True
     verdict.reason = (f"'{verdict.path}' does not exist on {verdict.type} '{verdict.source}', "
                       f"mounted at '{verdict.mount_point}': with require_mount=false it must "
                       "exist, because nothing else shows that the mail is there")
@@ -306,7 +307,7 @@ class _PathCheck:
         self.verdict.source = mount.source
         if self._is_allowed(mount) and self._is_separate(mount) and self._is_writable(mount) \
                 and self._devices_are_allowed(mount) and self._is_expected(mount, device) \
-                and self._keeps_writes(mount):
+                and self._keeps_writes(mount) and self._is_allowed(self._when_idle(mount)):
             if rule.name in LASTING:
                 self._check_submounts(self.verdict.path, real, apart, used)
             self._add_warnings(mount)
@@ -343,8 +344,22 @@ class _PathCheck:
             return True
         remedy = "move the data to a disk, and mount that disk there"
         if kind is mounts.AUTOMOUNT:
+            self.verdict.mild = True
             remedy = "remove it from the automounter, and let the cluster mount the disk"
         return self._refuse(mount, f"it is {kind.words}", remedy, inside=inside)
+
+    def _when_idle(self, mount: Mount) -> Mount:
+        """Return the automounter that has made a mount, or else the mount itself.
+
+        The standby sees only the automounter, and so does this node after a quiet period.
+        """
+        for parent in reversed(self._survey.table.chain(mount.mount_point)[:-1]):
+            if mounts.kind_of(parent.fstype) is mounts.AUTOMOUNT:
+                return parent
+            # The kernel mounts a server's nested exports itself, and they expire with the first.
+            if mounts.is_local(mount) or parent.fstype != mount.fstype:
+                break
+        return mount
 
     def _is_separate(self, mount: Mount, inside: bool = False) -> bool:
         """Check that the mount is not a system disk, which would mean an unmounted mail disk."""
@@ -423,7 +438,7 @@ class _PathCheck:
         excluded_paths += [real + other[len(path):]
                            for other in excluded_paths if other.startswith(path + "/")]
         submounts = []
-        for mount in self._survey.table.below(real):
+        for mount in map(self._when_idle, self._survey.table.below(real)):
             point = mount.mount_point
             names = point[len(real):].strip("/").split("/")
             if not any(mounts.is_at_or_below(point, other) for other in excluded_paths) \
@@ -463,9 +478,6 @@ class _PathCheck:
             f"'{parent.mount_point}', and every access waits for that mount"
             for parent in table.along(mount.mount_point)[:-1]
             if parent.mount_point != "/" and not mounts.is_local(parent))
-        if any(stacked.fstype == "autofs" for stacked in table.at(mount.mount_point)):
-            warnings.append(f"'{mount.mount_point}' is managed by an automounter, which may "
-                            "unmount the disk while the cluster uses it")
         # Remove duplicates.
         self.verdict.warnings = list(dict.fromkeys(warnings))
 
