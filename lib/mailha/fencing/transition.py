@@ -175,7 +175,7 @@ class PowerCommand:
         Raises FencingFailed.
         """
         deadline = self._power.deadline
-        deadline.pause(min(self._pause, max(0.0, self._resend_time - deadline.clock())))
+        deadline.pause(min(self._pause, self._resend_time - deadline.clock()))
         self._pause = min(self._pause * 2, MAX_PAUSE)
         if deadline.clock() >= self._resend_time:
             self.send()
