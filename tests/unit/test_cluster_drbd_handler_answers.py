@@ -26,7 +26,7 @@ from test_cluster_drbd_handler import (
 )
 from test_fencing_guard_watchdog import OPTIONS, Bob
 
-from mailha.cluster import drbd_handler, mirrors
+from mailha.cluster import drbd_consent, drbd_handler, mirrors
 
 # DRBD gives these numbers their meaning, so they are not taken from the handler.
 BROKEN, PEER_OUTDATED, PEER_UNREACHABLE, OUTDATE_YOURSELF, PEER_FENCED = 1, 4, 5, 6, 7
@@ -130,6 +130,11 @@ def test_answer_of_a_node_that_pacemaker_has_lost_does_not_count(cluster):
     cluster.bob, cluster.answers = LOST, True
     cluster.after(30, "bob", OFF)
     assert cluster.call("fence") == PEER_FENCED
+
+
+def test_this_node_is_no_peer_if_drbd_has_other_names_for_the_nodes(cluster):
+    cluster.bob = OFF
+    assert cluster.call("fence", DRBD_PEER="mail2") == PEER_FENCED
 
 
 def test_handler_asks_the_peer_and_no_other_node(cluster):
@@ -259,6 +264,13 @@ def test_standby_that_has_reconnected_is_not_told_that_it_may_be_old(cluster):
     assert cluster.seconds == 0 and not cluster.logged
 
 
+def test_consent_does_not_let_a_primary_write_to_an_incomplete_copy(cluster):
+    cluster.drbd = "two volumes, one of primary detached, writes suspended", "alice"
+    cluster.bob = OFF
+    cluster.machine.files.locked_by_others.add(f"{drbd_consent.DIRECTORY}/{drbd_consent.UNIT}")
+    assert cluster.call("fence") == BROKEN
+
+
 def test_promotion_logs_why_the_copy_is_the_newest(cluster):
     standby_without_connection(cluster, 12)
     assert cluster.call("fence") == PEER_FENCED
@@ -285,7 +297,8 @@ def test_recent_loss_does_not_replace_the_proof_that_the_peer_is_off(cluster):
 
 
 def test_resource_outside_of_the_cluster_is_logged_and_gets_no_constraint(cluster):
-    assert cluster.call("fence", DRBD_RESOURCE="other") == PEER_UNREACHABLE
+    cluster.edit("CIB", 'value="mail"', 'value="other"')
+    assert cluster.call("fence") == PEER_UNREACHABLE
     assert "not a cluster resource" in cluster.logged[0] and not cluster.constraints
 
 

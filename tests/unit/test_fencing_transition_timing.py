@@ -66,7 +66,7 @@ def test_logins_are_repeated_soon_and_then_every_two_seconds():
     assert gaps(node.times("login failed")) == [0.25, 0.5, 1, 2, 2]
 
 
-@pytest.mark.parametrize("seconds, code", [(7.0, 0), (7.5, 1)])
+@pytest.mark.parametrize("seconds, code", [(7.0, 0), (7.25, 1)])
 def test_login_is_repeated_only_while_it_can_still_finish(seconds, code):
     """A BMC that has never answered gets 8 s."""
     node = instant_node()

@@ -11,11 +11,12 @@ from configurations import device, properties
 from fake_machine import Program
 from guard_node import GROUP, GuardNode
 from test_cluster_watchdog import AWAY, COROSYNC, PRESENT, SBD
-from test_fencing_guard_copies import AT_SITE_B, is_in_container, load, with_rule
+from test_fencing_guard_copies import AT_SITE_B, ON_BOB, is_in_container, load, with_rule
 from test_fencing_guard_watchdog import OPTIONS, STALL, Bob
 
-from mailha.cluster import watchdog
-from mailha.node.commands import ChildTimedOut
+from mailha.cluster import devices, watchdog
+from mailha.cluster.guard import AGENT
+from mailha.node.commands import ChildResult, ChildTimedOut
 
 STATE_FILE = "/run/mailha/fencing-guard/guard"
 COROSYNC_FILE = "/etc/corosync/corosync.conf"
@@ -128,6 +129,13 @@ def test_start_unmounts_a_disk_even_if_only_the_first_query_of_the_cib_fails(gua
     guard.pacemaker.silent = {"stonith_admin"}
     assert guard.start().code == 0
     assert not is_in_container(guard)
+
+
+def test_start_unmounts_the_disk_that_a_rule_chooses_for_this_node(guard):
+    load(guard, with_rule(ON_BOB, "/dev/mail-lun"))
+    guard.machine.mount("/mnt/old", "ext4", "/dev/vdb")
+    assert guard.start().code == 0
+    assert b"/mnt/old" not in guard.machine.files.content["/proc/self/mountinfo"]
 
 
 @pytest.mark.parametrize("failed_monitors", [{}, {"guard": "bob"}, {"disk": "alice"}])
@@ -261,6 +269,11 @@ def test_validate_all_reports_that_another_node_is_the_manual_one(guard):
     assert "only 'bob'" in guard.call("validate-all").log
 
 
+def test_change_of_manual_node_does_not_restart_the_mail():
+    (parameter,) = AGENT.parameters
+    assert (AGENT.name, parameter.reloadable) == ("fencing-guard", True)
+
+
 def test_reload_logs_that_no_manual_node_is_set(guard):
     assert "manual_node=(not set)" in guard.call("reload-agent").log
 
@@ -297,10 +310,11 @@ def test_slow_device_that_answers_is_not_reported(guard):
     assert guard.monitor().code == 0
 
 
-def test_start_logs_a_weakness_of_the_fencing(guard):
+def test_start_and_monitor_report_a_weakness_of_the_fencing(guard):
     guard.configure(options=properties(startup_fencing="false"))
     answer = guard.start()
     assert answer.code == 0 and "startup-fencing" in answer.log
+    assert "startup-fencing" in guard.monitor().reason
 
 
 # The watchdog
@@ -331,10 +345,21 @@ def test_slow_fencer_does_not_delay_a_start_after_watchdog_fencing(witnessed):
     assert witnessed.start(timeout=20).code == 0
 
 
-@pytest.mark.parametrize("timeout", [12, 120])
-def test_hung_fencing_history_fails_the_start_in_time(witnessed, timeout):
-    slow_down(witnessed, 999, "--history")
-    assert witnessed.start(timeout=timeout).code == 1
+@pytest.mark.parametrize("timeout", [20, 600])
+def test_hung_query_of_the_fencing_history_is_soon_repeated(witnessed, timeout):
+    hangs = [True]
+
+    def history(ran):
+        if hangs:
+            witnessed.machine.clock.sleep(ran.timeout)
+            hangs.clear()
+            raise ChildTimedOut("stonith_admin timed out", command=ran.argv)
+        return ChildResult(0, b"<x/>")
+
+    command = [devices.FENCER, "--output-as=xml", "--history", "bob", "--verbose"]
+    witnessed.machine.children.answer(command, function=history)
+    answer = witnessed.start(timeout=timeout)
+    assert answer.code == 0 and answer.seconds <= min(timeout / 5, devices.QUERY_TIMEOUT) + 0.5
 
 
 def test_unreadable_corosync_conf_does_not_restart_the_mail(witnessed):
