@@ -54,7 +54,7 @@ class RelatedTests:
         return max(seconds for test, seconds in self._seconds.items() if test.startswith(file))
 
     def _users_of(self, mutant):
-        """Yield the tests that run a line with the constant's name, or whose file has the name."""
+        """Yield the tests that run a line with the constant's name, or whose file imports it."""
         name = re.compile(rf"\b{mutant.imported_as}\b")
         module = Path(mutant.path).stem
         for path in self._checkout.glob("lib/**/*.py"):
@@ -62,9 +62,11 @@ class RelatedTests:
             for number, line in enumerate(source.split("\n") if module in source else [], 1):
                 if name.search(line):
                     yield from self._tests_by_line(path).get(number, [])
+        # A test may read a table that was built from the constant, and run no line at all.
+        imports = re.compile(rf"(?m)^from mailha\b.*\b{module}\b")
         for path in self._checkout.glob("tests/unit/test_*.py"):
             source = path.read_text()
-            if module in source and name.search(source):
+            if imports.search(source) or module in source and name.search(source):
                 yield from (test for test in self._seconds if f"/{path.name}::" in test)
 
     @functools.cache

@@ -113,8 +113,13 @@ def test_hard_nfs_has_only_one_warning(tree):
 @pytest.mark.parametrize("device, detail", [("/dev/vda1", "(which is 254:1)"), ("nas:/x", "")])
 def test_wrong_device_lets_running_mail_go_on(mounted, device, detail):
     verdict = check_path(mounted, device=device)
-    assert not verdict.fit and verdict.mild
+    assert not verdict.fit and verdict.mild and "is on ext4" in verdict.reason
     assert f"{device} {detail}".strip() + "; it must be on the configured device" in verdict.reason
+
+
+def test_right_device_does_not_excuse_a_fault_below_it(mounted):
+    nfs(mounted, BELOW)
+    assert not check_path(mounted, device="/dev/sdb").fit
 
 
 def test_name_in_the_mount_table_does_not_prove_the_device(tree):
@@ -196,6 +201,12 @@ def test_mount_that_cannot_hold_mail_is_ignored(mounted, below, fstype, is_fit):
     assert check_path(mounted).fit == is_fit
 
 
+def test_snapshot_that_is_mounted_read_only_is_a_warning(mounted):
+    mounted.mount(BELOW, **DISK, options="ro,relatime")
+    verdict = check_path(mounted)
+    assert verdict.fit and "read-only" in verdict.warnings[0]
+
+
 def test_mail_may_be_below_a_hidden_directory(tree):
     tree.mount("/srv/.mail", **DISK)
     nfs(tree, "/srv/.mail/user")
@@ -245,7 +256,7 @@ def test_export_below_an_automounted_disk_does_not_expire(tree):
 
 
 def test_root_and_local_parents_cause_no_warning(tree):
-    tree.mount("/", "overlay", "overlay", device="0:60")
+    nfs(tree, "/")
     tree.mount("/srv", **MEMORY)
     tree.mount("/srv/mail", **DISK)
     verdict = check_path(tree, "/srv/mail")
@@ -261,7 +272,7 @@ def test_path_behind_a_link_to_nfs_is_judged_as_on_nfs(tree, target):
 
 
 def test_link_on_a_root_file_system_of_any_type_is_followed(tree):
-    tree.mount("/", "overlay", "overlay", device="0:60")
+    nfs(tree, "/")
     tree.mount("/srv/mail", **DISK)
     tree.link(SPOOL, "/srv/mail")
     assert check_path(tree).fit
@@ -339,7 +350,6 @@ def test_missing_mail_on_the_system_disk_is_refused_but_missing_locks_are_not(tr
     "path, names, is_fit",
     [
         ("/lib/x.db", ("mboxlist_db_path",), True),
-        ("/x.db", ("mboxlist_db_path",), True),
         ("/gone/x.db", ("mboxlist_db_path",), False),
         ("/lib/x.db", ("mboxlist_db_path", "paths"), False),
     ],
@@ -347,6 +357,14 @@ def test_missing_mail_on_the_system_disk_is_refused_but_missing_locks_are_not(tr
 def test_database_needs_only_its_directory(tree, path, names, is_fit):
     tree.directory("/lib")
     assert check_all(tree, StoragePath(path, anywhere(BLOCK), names))[0].fit == is_fit
+
+
+def test_database_may_be_in_the_root_directory(tree):
+    target = StoragePath("/x.db", anywhere(BLOCK), ("mboxlist_db_path",))
+    verdict = storage_check.check_path(Survey(tree.machine), target)
+    tree.machine.root = ""  # as on a real node
+    storage_check.check_existence(tree.machine, [verdict], 1.0)
+    assert verdict.exists
 
 
 @pytest.mark.parametrize(
