@@ -62,6 +62,18 @@ def test_child_may_ignore_its_input() -> None:
     assert RUN(["true"], timeout=60, stdin=bytes(1_000_000)).code == 0
 
 
+@pytest.mark.parametrize("stdin", [b"", b"secret"])
+def test_program_starts_with_a_python_that_lacks_memfd_create(
+        stdin: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    assert RUN(["cat"], timeout=60, stdin=stdin).stdout == stdin
+
+
+def test_input_is_in_no_file_system() -> None:
+    result = RUN(["readlink", "/proc/self/fd/0"], timeout=60, stdin=b"secret")
+    assert result.stdout.startswith(b"/memfd:stdin")
+
+
 def test_hanging_child_is_killed_with_all_its_group() -> None:
     before = time.monotonic()
     with pytest.raises(ChildTimedOut) as caught:

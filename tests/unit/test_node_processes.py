@@ -217,9 +217,7 @@ def test_another_process_with_the_same_pid_is_never_signalled(
     assert sleeper.wait() == -signal.SIGKILL
 
 
-def test_without_pidfd_signals_arrive_too(
-        sleeper: subprocess.Popen[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(os, "pidfd_open")
+def test_stopped_process_is_alive_and_can_be_killed(sleeper: subprocess.Popen[bytes]) -> None:
     table = Machine().processes
     now = table.read(sleeper.pid)
     assert now is not None and table.signal(now, signal.SIGSTOP)

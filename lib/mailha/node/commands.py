@@ -25,7 +25,7 @@ import time
 from typing import Callable, Mapping, NamedTuple, NoReturn, Sequence
 
 from mailha.common import errors
-from mailha.node import namespaces
+from mailha.node import libc, namespaces
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                "LC_ALL": "C", "SYSTEMD_BUS_TIMEOUT": "1h"}
@@ -127,7 +127,7 @@ class Children:
         self._trace("running", *command)
         try:
             # Use an in-memory file, because a write to a pipe blocks until the program reads.
-            with open(os.memfd_create("stdin"), "w+b") as file:
+            with libc.memory_file("stdin") if stdin else open(os.devnull, "r+b") as file:
                 file.write(stdin)
                 file.seek(0)
                 child = subprocess.Popen(

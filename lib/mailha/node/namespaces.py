@@ -7,6 +7,8 @@ import contextlib
 import os
 from typing import Iterator, Sequence
 
+from mailha.node import libc
+
 _CLONE_NEWNS, _CLONE_NEWNET = 0x20000, 0x40000000
 _MS_REC, _MS_PRIVATE = 0x4000, 0x40000
 _UMOUNT_NOFOLLOW = 8
@@ -17,10 +19,10 @@ def network_of(pid: int) -> Iterator[None]:
     """Move this thread to the network of a process for one block. Raises OSError."""
     with open("/proc/thread-self/ns/net", "rb") as own, open(f"/proc/{pid}/ns/net", "rb") as other:
         try:
-            _call("setns", other.fileno(), _CLONE_NEWNET)
+            libc.call("setns", other.fileno(), _CLONE_NEWNET)
             yield
         finally:
-            _call("setns", own.fileno(), _CLONE_NEWNET)
+            libc.call("setns", own.fileno(), _CLONE_NEWNET)
 
 
 def unmount(process: str, point: str, below: Sequence[str]) -> bytes:
@@ -33,19 +35,10 @@ def unmount(process: str, point: str, below: Sequence[str]) -> bytes:
     """
     if process != "self":
         with open(f"/proc/{process}/ns/mnt", "rb") as namespace:
-            _call("setns", namespace.fileno(), _CLONE_NEWNS)
+            libc.call("setns", namespace.fileno(), _CLONE_NEWNS)
     if below:
         # Otherwise, unmounting a copy of /dev/pts would unmount the original too.
-        _call("mount", None, os.fsencode(point), None, _MS_REC | _MS_PRIVATE, None)
+        libc.call("mount", None, os.fsencode(point), None, _MS_REC | _MS_PRIVATE, None)
     for path in [*below, point]:
-        _call("umount2", os.fsencode(path), _UMOUNT_NOFOLLOW)
+        libc.call("umount2", os.fsencode(path), _UMOUNT_NOFOLLOW)
     return b""
-
-
-def _call(function: str, *arguments: object) -> None:
-    """Call a function of the C library. Raises OSError."""
-    # Only a fault leads here, and the import would slow each monitor. os.setns needs Python 3.12.
-    import ctypes
-
-    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments) != 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

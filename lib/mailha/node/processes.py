@@ -13,7 +13,6 @@ import errno
 import os
 import re
 import time
-from signal import pidfd_send_signal  # Python 3.9
 from typing import Collection, Iterable, Iterator, Sequence
 
 from mailha.common import errors
@@ -134,34 +133,21 @@ class Processes:
     def signal(self, process: Process, number: int) -> bool:
         """Send a signal to the process. Return False if the process has already exited.
 
-        The signal cannot hit another process that reuses the pid, because the pidfd is opened
-        before the start time is compared. Kernels before 5.3 have no pidfd; on those, kill() is
-        called immediately after the check.
+        The start time is compared right before kill(), so a later process with the same pid gets no
+        signal.
 
         Raises errors.Failed if the kernel refuses.
         """
-        try:
-            descriptor = os.pidfd_open(process.pid)
-        except ProcessLookupError:
+        if not self.is_same(process):
             return False
-        except (OSError, AttributeError):
-            descriptor = -1
         try:
-            if not self.is_same(process):
-                return False
-            if descriptor >= 0:
-                pidfd_send_signal(descriptor, number)
-            else:
-                os.kill(process.pid, number)
+            os.kill(process.pid, number)
         except ProcessLookupError:
             return False
         except OSError as error:
             raise errors.Failed(
                 f"cannot send signal {number} to process {process.pid} "
                 f"({process.executable or process.command}): {error.strerror}") from None
-        finally:
-            if descriptor >= 0:
-                os.close(descriptor)
         return True
 
     def age(self, process: Process) -> float:

@@ -21,6 +21,7 @@ from xml.etree import ElementTree
 
 from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
+from mailha.node.libc import memory_file
 from mailha.prove.reading import MEMORY_DIRECTORY, ToolsMissing
 
 TIMEOUT = 60.0
@@ -129,7 +130,7 @@ class Scheduler:
         """Return the graph that crm_simulate writes. Raises SchedulerFailed."""
         # Keep crm_simulate's shadow CIB in memory; otherwise each run would sync it to disk.
         with _in_memory(cib) as path, \
-                open(os.memfd_create("graph"), "w+b") as graph_file, \
+                memory_file("graph") as graph_file, \
                 tempfile.TemporaryDirectory(dir=MEMORY_DIRECTORY, prefix="mailha-prove-") as copy:
             try:
                 code = self._children.run(
@@ -155,7 +156,7 @@ class Scheduler:
 @contextmanager
 def _in_memory(cib: bytes) -> Iterator[str]:
     """Yield the path of an in-memory file with the CIB, so that no password reaches the disk."""
-    with open(os.memfd_create("cib"), "w+b") as file:
+    with memory_file("cib") as file:
         file.write(cib)
         file.flush()
         yield _path(file.fileno())

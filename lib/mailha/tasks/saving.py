@@ -31,6 +31,7 @@ from mailha.cluster.pacemaker import Status
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildResult
+from mailha.node.libc import memory_file
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.site.backup import dumping, layout, needed, programs
@@ -224,9 +225,9 @@ class Backup:
     ) -> ChildResult:
         """Run a program that reads the site's data, and return its output."""
         with (
-            open(os.memfd_create("stdin"), "w+b") as source,
-            open(os.memfd_create("stdout"), "w+b") as stdout,
-            open(os.memfd_create("stderr"), "w+b") as stderr,
+            memory_file("stdin") as source,
+            memory_file("stdout") as stdout,
+            memory_file("stderr") as stderr,
         ):
             source.write(stdin)
             source.seek(0)
