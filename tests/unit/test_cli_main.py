@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import io
 import json
@@ -41,6 +42,19 @@ def run(*argv: str, **options: Any) -> "subprocess.CompletedProcess[str]":
 def test_help_of_a_command(topic: str, word: str) -> None:
     result = call(node(), "help", topic)
     assert result.code == 0 and word in result.out and widest(result.out) <= 80
+
+
+@pytest.mark.parametrize("argv", [["help"], ["help", "prove"], ["help", "sync", "push"], ["-h"]])
+def test_help_at_a_terminal_has_no_escape_codes(argv: List[str]) -> None:
+    screen, device = os.openpty()
+    command = [sys.executable, "-I", "-B", PROGRAM, *argv]
+    with subprocess.Popen(command, stdout=device, env={"TERM": "xterm"}):
+        os.close(device)
+        shown = b""
+        with open(screen, "rb", buffering=0) as file, contextlib.suppress(OSError):
+            while piece := file.read(4096):         # EIO once the program has ended
+                shown += piece
+    assert shown.startswith(b"usage: mailha") and b"x1b" not in shown and b"\x1b" not in shown
 
 
 @pytest.mark.parametrize("argv", [
