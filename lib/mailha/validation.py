@@ -19,7 +19,7 @@ _NOT_INSTALLED = 5
 
 
 class Parameter(NamedTuple):
-    """A parameter of the agent. kind: "path" or "user"."""
+    """A parameter of the agent. kind: "path", "user" or "text"."""
 
     name: str
     kind: str

@@ -105,6 +105,27 @@ def test_promised_parameters_and_values(node):
     assert node.call("start", file="relative") == 6
 
 
+def test_text_parameter_reaches_the_functions_of_the_author(node):
+    seen = {}
+    node.declaration.update(
+        parameters=[
+            Parameter("database", "text", "notes", "A."),
+            Parameter("suffix", "text", "dc=example", "B."),
+            Parameter("title", "text", "", "C."),
+        ],
+        check=lambda values: seen.update(values) or (),
+    )
+    assert node.call("start", suffix=" o=Müller & Co, c=DE ") == 0
+    assert (seen["database"], seen["suffix"], seen["title"]) == ("notes", "o=Müller & Co, c=DE", "")
+
+
+@pytest.mark.parametrize("text", ["--config=/tmp/a", "two\nlines", "'notes'"])
+def test_text_that_is_an_option_or_a_mistake_is_refused(node, text):
+    node.declaration["parameters"] = [Parameter("database", "text", "notes", "A.")]
+    assert node.call("start", database=text) == 6
+    assert "parameter database" in node.err
+
+
 def test_import_during_an_upgrade_needs_only_the_loader():
     script = (
         f"import sys; sys.path.insert(0, {str(LIBRARY.parent)!r}); import mailha.validation\n"
@@ -152,7 +173,7 @@ def test_remedy_names_no_parameter_that_the_agent_lacks(node, manager):
 @pytest.mark.parametrize(
     "parameter, reason",
     [
-        (Parameter("size", "number", "1", "A."), "has the kind 'number', not path or user"),
+        (Parameter("size", "number", "1", "A."), "has the kind 'number', not path or user or text"),
         (Parameter("port", "path", "/a", "A."), "parameter port exists already"),
         (Parameter("file", "path", "a", "A."), "the default of parameter file"),
     ],
@@ -180,6 +201,21 @@ def test_list_of_units_is_named_as_the_mistake(node):
     node.declaration["unit"] = ["a.service", "b.service"]
     assert node.call("meta-data") == 5
     assert "unit must be one name" in node.err
+
+
+@pytest.mark.parametrize("action", ["start", "validate-all"])
+@pytest.mark.parametrize("manager", ["systemd", "direct"])
+@pytest.mark.parametrize("unit", ["slapd", "slapd.socket", ".service"])
+def test_unit_that_is_no_service_is_refused(node, action, manager, unit):
+    node.declaration["unit"] = unit
+    assert node.call(action, manager=manager) == 6
+    assert f"unit '{unit}' is not of the form NAME.service" in node.err
+
+
+def test_running_daemon_whose_unit_lacks_the_suffix_is_monitored_and_stopped(node):
+    assert node.call("start") == 0
+    node.declaration["unit"] = "slapd"
+    assert [node.call(action) for action in ("monitor", "stop")] == [190, 0]
 
 
 @pytest.mark.parametrize("kind", ["nfs4", "cifs"])

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import functools
 import os
+import re
 from typing import Any, Callable, Iterable, Iterator, Mapping, NamedTuple, Optional
 
 from mailha.agent.declaration import Agent, Call, Parameter
-from mailha.agent.values import Choice, Invalid, Path, Port, User
+from mailha.agent.values import Choice, Invalid, Path, Port, Type, User
 from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node.files import read_beginning
@@ -28,7 +29,19 @@ from mailha.services.release import VersionCheck
 from mailha.services.service import DIRECT, SYSTEMD, Group, Listening, Service
 from mailha.services.validation import Validation
 
-KINDS = {"path": Path(), "user": User()}
+
+class Text(Type):
+    """One line of text, such as the name of a database."""
+
+    expected = "one line of text"
+    absent = ""
+
+    def parse(self, text: str) -> str:
+        """Return the text. Raises Invalid."""
+        return self.clean(text, allow_spaces=True)
+
+
+KINDS = {"path": Path(), "user": User(), "text": Text()}
 
 AuthorFunction = Callable[[Mapping[str, Any]], Optional[Iterable[str]]]
 
@@ -93,8 +106,15 @@ def declare(
         findings=with_fencing(
             lambda call, machine: DaemonValidation(daemon, call, machine).findings()
         ),
+        check=lambda values: _unit_problems(daemon),
         before=join_cluster,
     )
+
+
+def _unit_problems(daemon: Daemon) -> Iterator[str]:
+    """Refuse a wrong name like a wrong parameter, so that a running daemon can still be stopped."""
+    if not re.fullmatch(r"\S+\.service", daemon.unit):
+        yield f"unit '{daemon.unit}' is not of the form NAME.service; correct it in the agent"
 
 
 def _first_line(text: str) -> str:
