@@ -400,7 +400,7 @@ def test_newer_files_do_not_block_the_switchover_as_differences():
     assert nodes.without_newer_accounts(findings, facts) == []
 
 
-def test_kept_and_restore_name_the_remaining_steps(pair):
+def test_kept_and_restore_name_the_remaining_steps(pair, as_root):
     pair.alice.write("/etc/postfix/main.cf", f"virtual_mailbox_maps = hash:{USERS}\n")
     pair.alice.write(f"{USERS}.db", "")
     pair.bob.write(USERS, "by hand")

@@ -201,7 +201,7 @@ def test_new_user_reaches_the_standby(alice: SyncNode, bob: SyncNode) -> None:
     changes: list[str] = []
     source.drain()
     source.listeners["bob"] = changes.extend
-    line = f"anna:x:{max(os.getuid(), 1000) + 1}:100::/home/anna:/bin/sh\n"
+    line = f"anna:x:{2001 if os.getuid() == 2000 else 2000}:100::/home/anna:/bin/sh\n"
     alice.write("/etc/passwd", alice.read("/etc/passwd") + line)
     source.export_accounts()
     source.drain()

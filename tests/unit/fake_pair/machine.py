@@ -52,7 +52,10 @@ class PairFiles(Files):
 
     def put(self, path, data):
         self.make_directory(os.path.dirname(path))
-        Path(self.root + path).write_bytes(data)
+        file = Path(self.root + path)
+        if file.exists() and not os.access(file, os.W_OK):
+            file.unlink()  # root could write it, but the tests run as an ordinary user
+        file.write_bytes(data)
 
     def block_device(self, path):
         return self.devices.get(path, "")
