@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 from unittest import mock
 
 import pytest
@@ -512,6 +513,7 @@ SUSE = """
 @pytest.mark.parametrize("system", [RHEL, SUSE], ids=["RHEL", "SUSE"])
 def test_directories_of_an_rpm_system_stay(server, system):
     (server.root / "var/lib/dpkg/status").unlink()
+    shutil.rmtree(server.root / "usr/share")    # no RPM owns it, and neither may root
     listing = ""
     for entry in (*system.split(), "filesystem:/var/lib/misc", "redis:/var/lib/redis/db",
                   "krb5-server:/var/kerberos/krb5kdc"):
@@ -529,6 +531,14 @@ def test_standby_gets_a_link_that_replaces_a_packaged_directory(server):
     (server.root / "var/lib/redis").symlink_to("/data/redis")
     result = server.inventory()
     assert "/data" in result.directories and "/var/lib/redis" in result.files
+
+
+def test_python_of_the_virtual_environment_stays(server, tmp_path, monkeypatch):
+    server.put("/opt/interpreter/bin/python3")
+    assert "/opt/interpreter" in server.inventory().directories
+    (tmp_path / "python").symlink_to("/opt/interpreter/bin/python3")
+    monkeypatch.setattr("sys.executable", str(tmp_path / "python"))
+    assert "/opt/interpreter" not in server.inventory().directories
 
 
 def test_system_directory_stays_although_a_job_names_it(server):

@@ -117,7 +117,8 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
                              in (mounts.NFS, mounts.NETWORK, mounts.CLUSTER)
                              and not is_within(mount.mount_point, ["/run", "/proc", "/root"])})
-    programs = [os.path.realpath(loading.LIBRARY), sys.executable,      # pip's environment stays
+    # pip's environment stays, and so does the Python that it links to.
+    programs = [os.path.realpath(loading.LIBRARY), sys.executable, os.path.realpath(sys.executable),
                 *(path for unit in result.staying for path in unit.programs)]
     result.kept = sorted({*(name.rstrip("/") for name in stays if name.startswith("/")),
                           *result.network, *_repositories(machine)})
