@@ -73,11 +73,11 @@ jobs:
   venv:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.15"
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - name: Run the unit tests in a virtual environment, without root
         run: python3 -m venv .venv && . .venv/bin/activate && pip install -e '.[test]' && pytest

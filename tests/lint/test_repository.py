@@ -10,6 +10,7 @@ from ledger import required
 LINE = b"SPDX-License-Identifier: GPL-2.0-or-later"
 
 NOT_OURS_TO_SHAPE = (
+    ".python-version",
     "LICENSE",
     "debian/changelog",
     "debian/copyright",

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import sys
@@ -11,8 +12,8 @@ from pathlib import Path
 from typing import Sequence
 
 from ledger import book
-from runner import parts, verdicts
-from runner.job import Capacity, Job
+from runner import parts, verdicts, workspace
+from runner.job import CHECKOUT, Capacity, Job
 from runner.run import SIGNALS, Run
 from twonode import evidence, image
 
@@ -46,8 +47,13 @@ def select(arguments: Sequence[str]) -> list[Job]:
 
 def run_parts(run: Run, arguments: Sequence[str]) -> None:
     jobs = select(arguments)
-    build_images(run, jobs)
-    run.all(jobs)
+    with contextlib.ExitStack() as stack:
+        if any(job.in_workspace for job in jobs):
+            run.activity = "installing the latest pytest, hypothesis and mypy"
+            run.workspace = stack.enter_context(workspace.prepare(CHECKOUT))
+            run.say(f"types and unit tests: {run.workspace.describe()}")
+        build_images(run, jobs)
+        run.all(jobs)
     if arguments[0] == "all":
         run.all([LEDGER])
 
@@ -114,7 +120,7 @@ def main(arguments: Sequence[str]) -> int:
             is_proved = perform(run, arguments)
         except KeyboardInterrupt:
             run.is_interrupted = True
-        except (parts.CannotSelect, image.ImageFailed) as error:
+        except (parts.CannotSelect, image.ImageFailed, workspace.PythonFailed) as error:
             print(f"tests/run: {error}", file=sys.stderr)
             return 2 if isinstance(error, parts.CannotSelect) else 1
         if any(job.suite for job, _ in run.results):  # the other jobs run without root

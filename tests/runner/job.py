@@ -12,20 +12,27 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import NamedTuple, Sequence
+from typing import IO, NamedTuple, Sequence
 
 import this_host
+from ledger import book
 from runner.plugin import Result
+from runner.workspace import Workspace
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 
+
+def python_path(checkout: Path) -> str:
+    return os.pathsep.join(str(checkout / folder) for folder in ("lib", "lab", "tests"))
+
+
 ENVIRONMENT = {
-    "PYTHONPATH": os.pathsep.join(str(CHECKOUT / folder) for folder in ("lib", "lab", "tests")),
+    "PYTHONPATH": python_path(CHECKOUT),
     "HYPOTHESIS_STORAGE_DIRECTORY": "/dev/null/none",
     "LANGUAGE": "C",  # or argparse looks for a translation on the disk whenever a parser is made
 }
 
-PYTEST = [sys.executable, "-m", "pytest", "-q", "-pno:cacheprovider", "-prunner.plugin"]
+PYTEST = ["-m", "pytest", "-q", "-pno:cacheprovider", "-prunner.plugin"]
 
 OPTIONS = ["--continue-on-collection-errors", "--timeout=1200"]
 """The timeout ends a test that hangs. A test that needs longer has its own."""
@@ -62,6 +69,7 @@ class Job(NamedTuple):
     verbose: print a line for each test.
     in_memory: keep its temporary files in memory. Thousands of unit tests create a directory each,
         and removing one from a disk takes a millisecond.
+    in_workspace: run it with the python3 of PATH and without root; see runner.workspace.
     """
 
     name: str
@@ -71,6 +79,7 @@ class Job(NamedTuple):
     load: int = ORDINARY_LOAD
     verbose: bool = False
     in_memory: bool = False
+    in_workspace: bool = False
 
 
 class Capacity(NamedTuple):
@@ -101,32 +110,62 @@ class Process:
     results: those that poll() has returned.
     """
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: Job, workspace: Workspace | None = None) -> None:
         self.job = job
         self.started = time.monotonic()
         self.code: int | None = None
         self.results: list[Result] = []
         self._files = contextlib.ExitStack()
-        self._reports = self._files.enter_context(tempfile.NamedTemporaryFile("rb", buffering=0))
         self._unfinished_line = b""
-        self._output = self._files.enter_context(tempfile.TemporaryFile())
-        environment = {**os.environ, **ENVIRONMENT}
-        if job.in_memory:
-            directory = tempfile.TemporaryDirectory(
-                prefix="mailha-", dir=this_host.memory_directory()
-            )
-            environment["TMPDIR"] = self._files.enter_context(directory)
-        if job.suite:
-            environment["LAB_SUITE"] = job.suite
+        self._workspace = workspace if job.in_workspace else None
+        self._reports = self._new_file()
+        self._output = self._new_file()
+        self._ledger = self._new_file()
+        python, checkout, identity = sys.executable, CHECKOUT, {}
+        if self._workspace:
+            python, checkout, identity = workspace.python, workspace.checkout, workspace.identity
         self._child = subprocess.Popen(
-            [*PYTEST, *OPTIONS, f"--results={self._reports.name}", *job.options, *job.files],
-            cwd=CHECKOUT,
-            env=environment,
+            [python, *PYTEST, *OPTIONS, f"--results={self._reports.name}"]
+            + [*job.options, *job.files],
+            cwd=checkout,
+            env=self._environment(),
             stdin=subprocess.DEVNULL,
             stdout=self._output,
             stderr=self._output,
             start_new_session=True,  # or Ctrl-C would interrupt it twice
+            **identity,
         )
+
+    def _environment(self) -> dict[str, str]:
+        environment = {**os.environ, **ENVIRONMENT}
+        if self._workspace:
+            environment = {**self._workspace.environment(), **ENVIRONMENT}
+            environment["PYTHONPATH"] = python_path(self._workspace.checkout)
+            environment[book.VARIABLE] = self._ledger.name  # the run's ledger may belong to root
+        if self.job.in_memory:
+            environment["TMPDIR"] = self._new_directory()
+        if self.job.suite:
+            environment["LAB_SUITE"] = self.job.suite
+        return environment
+
+    def _new_file(self) -> IO[bytes]:
+        """Return a temporary file that the job's user can write."""
+        file = tempfile.NamedTemporaryFile("rb", buffering=0, dir=self._temporary_place())
+        self._files.enter_context(file)
+        if self._workspace:
+            self._workspace.give(file.name)
+        return file
+
+    def _new_directory(self) -> str:
+        """Return a temporary directory that the job's user can write, in memory if possible."""
+        place = this_host.memory_directory() or self._temporary_place()
+        path = self._files.enter_context(tempfile.TemporaryDirectory(prefix="mailha-", dir=place))
+        if self._workspace:
+            self._workspace.give(path)
+        return path
+
+    def _temporary_place(self) -> str | None:
+        return self._workspace.temporary_place if self._workspace else None
 
     def poll(self) -> list[Result]:
         """Return the results that are new since the last call."""
@@ -156,5 +195,6 @@ class Process:
         """Wait for pytest's end, remove the temporary files, and return its output."""
         self._child.wait()
         with self._files:
+            book.add(self._ledger.read().decode().splitlines())
             self._output.seek(0)
             return self._output.read().decode(errors="replace")

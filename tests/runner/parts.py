@@ -7,6 +7,7 @@ import fnmatch
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 from typing import Callable, Sequence
 
@@ -150,7 +151,7 @@ class CannotSelect(Exception):
 
 def lint() -> list[Job]:
     return [
-        Job("types", ["tests/lint"], ["-k", "mypy"]),
+        Job("types", ["tests/lint/test_lint.py"], ["-k", "mypy"], in_workspace=True),
         Job("style", ["tests/lint"], ["-k", "not mypy and not sphinx"]),
     ]
 
@@ -160,14 +161,15 @@ def site() -> list[Job]:
     return [Job("site", ["tests/lint"], ["-k", "sphinx"])]
 
 
-def unit(sizes: str = ALL) -> list[Job]:
+def unit(sizes: str = ALL, *, in_workspace: bool = True) -> list[Job]:
     options = [sizes, *UNIT_OPTIONS, *(f"-pno:{name}" for name in UNUSED_PLUGINS)]
     # The files are distributed by size, so that the jobs take about the same time.
     files = _files("tests/unit")
     jobs = []
     for number in range(UNIT_JOBS):
         name = f"unit {number + 1}"
-        jobs.append(Job(name, files[number::UNIT_JOBS], options, in_memory=True))
+        own_files = files[number::UNIT_JOBS]
+        jobs.append(Job(name, own_files, options, in_memory=True, in_workspace=in_workspace))
     return jobs
 
 
@@ -195,13 +197,14 @@ def journeys(names: Sequence[str]) -> list[Job]:
 
 
 def quick() -> list[Job]:
+    """Return the jobs of `tests/run`. They need only Debian's packages, and nothing from PyPI."""
     files = [f"tests/contract/test_{subject}.py" for subject in QUICK_CONTRACT]
-    return [*journeys([QUICK_JOURNEY]), *_jobs(files, [QUICK]), *unit(QUICK)]
+    return [*journeys([QUICK_JOURNEY]), *_jobs(files, [QUICK]), *unit(QUICK, in_workspace=False)]
 
 
 def anywhere() -> list[Job]:
     """Return the jobs that take the place of quick() in a container without rights."""
-    jobs = unit(QUICK)
+    jobs = unit(QUICK, in_workspace=False)
     for subject in ANYWHERE:
         jobs.append(Job(f"contract/{subject}", [f"tests/contract/test_{subject}.py"], [QUICK]))
     return jobs
@@ -331,7 +334,7 @@ def _selected(folder: str, option: str) -> list[str]:
     One process for all files is faster than a job for each file that then finds nothing to run.
     """
     listing = subprocess.run(
-        [*job.PYTEST, "--collect-only", "--assert=plain", option, folder],
+        [sys.executable, *job.PYTEST, "--collect-only", "--assert=plain", option, folder],
         cwd=CHECKOUT,
         env={**os.environ, **job.ENVIRONMENT},
         stdin=subprocess.DEVNULL,

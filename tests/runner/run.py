@@ -11,6 +11,7 @@ from typing import Callable, Iterator, Sequence
 
 from runner.job import Capacity, Job, Process
 from runner.plugin import Result
+from runner.workspace import Workspace
 
 LONGEST_SILENCE = 20.0
 """Seconds after which a line says what the run is doing."""
@@ -25,12 +26,14 @@ class Run:
 
     activity: what the run is doing, for the line that ends a silence.
     remarks: lines for the summary.
+    workspace: set it before a job with in_workspace starts.
     """
 
     def __init__(self, capacity: Capacity) -> None:
         self.results: list[tuple[Job, Result]] = []
         self.activity = "looking for the tests"
         self.remarks: list[str] = []
+        self.workspace: Workspace | None = None
         self.is_interrupted = False
         self._capacity = capacity
         self._running: list[Process] = []
@@ -72,7 +75,7 @@ class Run:
             try:
                 while (waiting or self._running) and not self.is_interrupted:
                     while waiting and self._capacity.fits([*self._running_jobs(), waiting[0]]):
-                        self._running.append(Process(waiting.pop(0)))
+                        self._running.append(Process(waiting.pop(0), self.workspace))
                     names = ", ".join(job.name for job in self._running_jobs())
                     self.activity = f"running {names}; {len(waiting)} jobs wait"
                     time.sleep(POLL_INTERVAL)

@@ -12,7 +12,8 @@ import time
 import pytest
 import this_host
 
-from runner import job, parts, verdicts
+from ledger import book
+from runner import job, parts, verdicts, workspace
 from runner.job import CHECKOUT, Capacity, Job
 from runner.run import Run
 from twonode import image
@@ -324,6 +325,45 @@ def test_job_starts_only_when_it_fits(tmp_path):
     run.all([one] * 3, lambda process: times.append((process.started, time.monotonic())))
     starts, ends = map(sorted, zip(*times))
     assert run.conclude() and starts[1] < ends[0] < starts[2]
+
+
+IN_WORKSPACE = """
+import os
+from ledger import book
+def test_it(tmp_path):
+    assert os.path.exists("marker")
+    book.add(["step Some"])
+"""
+
+
+@pytest.mark.all
+def test_job_runs_in_the_checkout_of_its_workspace_and_adds_to_the_ledger(tmp_path, monkeypatch):
+    monkeypatch.setenv(book.VARIABLE, str(tmp_path / "ledger"))
+    monkeypatch.setattr(job, "python_path", lambda checkout: job.ENVIRONMENT["PYTHONPATH"])
+    (tmp_path / "marker").touch()
+    (tmp_path / "test_some.py").write_text(IN_WORKSPACE)
+    run = Run(Capacity(2, 24000))
+    run.workspace = workspace.Workspace(sys.executable, tmp_path, tmp_path, None)
+    run.all([Job("some", ["test_some.py"], in_memory=True, in_workspace=True)])
+    assert run.conclude() and book.read() == {"step Some"}
+
+
+def test_only_the_plain_run_keeps_debians_python_for_the_unit_tests(monkeypatch):
+    monkeypatch.setattr(parts, "_selected", lambda folder, option: parts._files(folder))
+    names = {one.name for one in parts.everything() if one.in_workspace}
+    assert names == {"types", "unit 1", "unit 2", "unit 3"}
+    assert not any(one.in_workspace for one in [*parts.quick(), *parts.anywhere()])
+
+
+def test_workspace_gets_the_libraries_and_the_tools():
+    names = {re.match(r"[\w-]+", name)[0] for name in workspace.requirements(CHECKOUT)}
+    assert {"cryptography", "lxml", "hypothesis", "mypy", "pytest", "pytest-timeout"} <= names
+
+
+def test_missing_python_is_reported_with_a_remedy(monkeypatch):
+    monkeypatch.setenv("MAILHA_PYTHON", "/missing/python3")
+    with pytest.raises(workspace.PythonFailed, match="cannot run /missing/python3: .* in PATH"):
+        workspace.Python.of_path(CHECKOUT)
 
 
 def test_each_name_in_the_tables_matches_a_file():

@@ -27,7 +27,7 @@ from mailha.fencing.failures import (BadResponse, FenceTimedOut, FencingFailed, 
                                      NoResponse, SessionLost)
 
 try:
-    import pexpect  # type: ignore[import]  # it has no types
+    import pexpect
     MISSING = None
 except ImportError as error:        # the metadata action must work without it
     MISSING = failures.missing_library("pexpect", error)

@@ -64,8 +64,10 @@ def read(machine: Machine, resource: str) -> SyncSettings:
         if record.pop("format") != FORMAT:
             raise errors.Failed(f"{path} has an unknown format; this release of mailha reads "
                                 f"format {FORMAT}", remedy=f"restart {resource}")
-        return SyncSettings(**{name: tuple(value) if isinstance(value, list) else value
-                               for name, value in record.items()})
+        for name, value in record.items():
+            if isinstance(value, list):
+                record[name] = tuple(value)
+        return SyncSettings(**record)
     except FileNotFoundError:
         raise errors.Failed(f"{resource} is not started on this node: {path} does not exist",
                             remedy="start the resource in the cluster") from None
