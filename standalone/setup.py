@@ -2,6 +2,7 @@
 """Install only pacemaker-prove and pacemaker-why with pip, in the same layout as `make`."""
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -17,6 +18,7 @@ BUILD_DIRECTORY = "build/files"
 
 shutil.rmtree(BUILD_DIRECTORY, ignore_errors=True)
 subprocess.run(["make", "-s", "-C", "..", "install-prove", "PREFIX=",
+                f"PYTHON={shlex.quote(sys.executable)}",
                 f"DESTDIR={os.path.abspath(BUILD_DIRECTORY)}"], check=True)
 
 setup(
@@ -26,6 +28,8 @@ setup(
     license="GPL-2.0-or-later",
     python_requires=">=3.9",
     packages=[],
+    # The installer gives a script the Python of its environment, and pipx and uv put it in PATH.
+    scripts=["pacemaker-prove", "pacemaker-why"],
     data_files=[(os.path.relpath(folder, BUILD_DIRECTORY),
                  [os.path.join(folder, name) for name in names])
-                for folder, _, names in os.walk(BUILD_DIRECTORY) if names])
+                for folder, _, names in os.walk(f"{BUILD_DIRECTORY}/share") if names])

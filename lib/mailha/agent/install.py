@@ -31,6 +31,9 @@ NEEDRESTART = Path("/etc/needrestart/conf.d/mailha.conf")
 
 SYSTEM_PYTHON = b"#!/usr/bin/python3"
 
+ALERT_AGENT = "mailha-alert"
+"""Pacemaker runs it as hacluster, who may be unable to read pip's environment or its Python."""
+
 TIMEOUT = 60.0
 """Seconds for one call of dpkg, rpm or systemctl."""
 
@@ -124,7 +127,8 @@ def _copy(machine: Machine, sources: dict[Path, Path], directory: Path, target: 
 def _copy_file(machine: Machine, source: Path, destination: Path) -> None:
     """Replace a file atomically, unless it has this content already."""
     content = source.read_bytes()
-    if destination.parent == PROGRAMS and content.startswith(SYSTEM_PYTHON):
+    uses_environment = destination.parent == PROGRAMS and destination.name != ALERT_AGENT
+    if uses_environment and content.startswith(SYSTEM_PYTHON):
         content = b"#!" + os.fsencode(sys.executable) + content[len(SYSTEM_PYTHON):]
     mode = 0o755 if source.stat().st_mode & 0o100 else 0o644
     if destination.is_file() and not destination.is_symlink() \
