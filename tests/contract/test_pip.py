@@ -201,6 +201,11 @@ def test_resource_agent_runs_with_both_pythons(node):
         run(node, *command, "validate-all", OCF_RESOURCE_INSTANCE="mail")
 
 
+def test_resource_agent_runs_where_pip_has_put_it(node):
+    agent = Path(node.python).parents[1] / "lib/ocf/resource.d/mailha/dovecot"
+    run(node, agent, "validate-all", OCF_RESOURCE_INSTANCE="mail")
+
+
 def test_alert_agent_runs_as_the_user_of_pacemaker(node):
     run(node, "runuser", "-u", "hacluster", "--", "/usr/sbin/mailha-alert")
 
