@@ -13,6 +13,7 @@ import struct
 import subprocess
 import tarfile
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import this_host
@@ -274,7 +275,8 @@ def test_copy_that_a_restore_would_refuse_is_refused(pair, shell, tmp_path, comm
     assert result.code == REFUSED and not os.listdir("b") and line(pair)["has_failed"]
     remedy = result.err.rpartition(" -- ")[2]
     assert shell.back_up(remedy).code == 0 and not line(pair)["has_failed"]
-    copy = ExtractedBackup(f"b{tmp_path}")  # the site of this test is below that path
+    with mock.patch("os.geteuid", os.getuid):  # the copy belongs to the user of the tests
+        copy = ExtractedBackup(f"b{tmp_path}")  # the site of this test is below that path
     assert Path(f"{copy.directory}/mail/1").read_text() == "secret"
     assert is_private(copy.directory + description.FILE)
 
@@ -314,13 +316,11 @@ def test_options_of_a_copy(script, fault):
         ("-v", ""),
         ("--chmod=a+rX", "could read"),
         ("-n", "earlier backup"),
-        ("--chown=7", "uid:gid"),
+        ("--no-owner", "uid:gid"),
     ],
 )
 def test_spoilt_copy_does_not_count_and_is_closed(public, tmp_path, option, problem):  # noqa: F811
     this_host.require("rsync")
-    if option.startswith("--chown") and os.geteuid():
-        pytest.skip("only root can give files away")
     fill(tmp_path, {"mail/1": "secret", description.CIB[1:]: CIB})
     (tmp_path / "mail").chmod(0o700)
     for time, options in enumerate([["-aRI"], ["-aRI", option]]):
@@ -328,6 +328,8 @@ def test_spoilt_copy_does_not_count_and_is_closed(public, tmp_path, option, prob
         description.write(Machine(str(tmp_path)), described)
         sources = [path[1:] for path in described.paths]
         subprocess.run(["rsync", *options, *sources, public], cwd=tmp_path, check=True)
+    if option == "--no-owner":  # only root could give the original to another user
+        described.sample["/mail"][0] += 1
     calls = programs.parse(["rsync", *options, programs.PATHS, str(public)], {}, "/")
     with pytest.raises(errors.Failed, match=problem) if problem else contextlib.nullcontext():
         copies.require_usable(calls, described)
