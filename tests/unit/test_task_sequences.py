@@ -9,10 +9,11 @@ Each run tries the same sequences. To try others, and to shorten one that fails:
 from __future__ import annotations
 
 import os
+import random
 
 import pytest
 from eventful_pair import FAULTS, INTERRUPTIONS, TASKS, EventfulPair, stand_ins  # noqa: F401
-from hypothesis import HealthCheck, Phase, given, seed, settings
+from hypothesis import HealthCheck, Phase, example, given, seed, settings
 from hypothesis import strategies as st
 from test_task_backup import scopes  # noqa: F401
 from test_task_takeover import network  # noqa: F401
@@ -45,9 +46,25 @@ SIZE = LENGTH * len(CHOICES)
 SEQUENCES = st.binary(min_size=SIZE, max_size=SIZE).map(as_events)
 
 
-@seed(int(OTHER_SEED or 7))
+def with_fixed_sequences(test):
+    """Add the sequences of each run. What a seed draws changes with the release of hypothesis."""
+    generator = random.Random(7)
+    for mirror in ["", "mail"] * 4:
+        test = example(mirror=mirror, events=as_events(generator.randbytes(SIZE)))(test)
+    return test
+
+
+STANDBY_LOST_IN_AN_UPDATE = [
+    ["update", "standby", "kill", 36, False],
+    ["replace", "active", None, 0, False],
+]
+
+
+@with_fixed_sequences
+@example(mirror="mail", events=STANDBY_LOST_IN_AN_UPDATE)
+@seed(int(OTHER_SEED or 0))
 @settings(
-    phases=[Phase.generate, Phase.shrink] if OTHER_SEED else [Phase.generate],
+    phases=[Phase.generate, Phase.shrink] if OTHER_SEED else [Phase.explicit],
     suppress_health_check=list(HealthCheck),
     report_multiple_bugs=False,
 )

@@ -9,6 +9,7 @@ import secrets
 import time
 from typing import Sequence
 
+from mailha.cluster.update_labels import PAUSE_REASON
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair import access
@@ -35,6 +36,7 @@ from mailha.steps.fencing import VerifyFencing
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.sync import peers
+from mailha.sync.settings import SyncPlaces
 from mailha.tasks import unfinished
 
 _DRBD_SECRET = re.compile(r'shared-secret *"[^"]*"')
@@ -334,7 +336,10 @@ class RequireConfiguration(config_sync.PushConfiguration):
     """Compare the nodes with config-sync. The new node must not be used until they match."""
 
     def apply(self) -> None:
-        """Send the differences."""
+        """Send the differences. An update that has lost its standby has left config-sync paused."""
+        pause = self.node.read(f"{SyncPlaces(self._resource).state_directory}/paused") or ""
+        if PAUSE_REASON in pause:
+            self.node.run(["mailha", "sync", "resume", self._resource])
         if warning := super().apply():
             raise errors.Failed(warning.removeprefix("warning: "))
 
