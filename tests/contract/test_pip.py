@@ -211,9 +211,9 @@ def test_alert_agent_runs_as_the_user_of_pacemaker(node):
 
 
 def require_proof(sandbox, *command):
-    result = sandbox.run([*map(str, command), "--json", "/draft"], timeout=LIMIT)
-    assert result.returncode in (0, 1) and result.stderr == "", result.stderr
-    assert "cold-start" in [finding["cause"] for finding in json.loads(result.stdout)["findings"]]
+    # The exit code is 1, because a node that loses power together with its BMC cannot be fenced.
+    findings = json.loads(run(sandbox, *command, "--json", "/draft", code=1))["findings"]
+    assert "unfenced" in [finding["cause"] for finding in findings]
 
 
 def test_prove_judges_a_configuration(node):
