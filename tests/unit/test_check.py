@@ -191,7 +191,8 @@ def test_a_healthy_cluster_has_no_findings():
         + device("b", targets="bob", agent="fence_apc", parameters=BMC.format(
             "b", "ip", "192.0.2.9"))}),
     # The BMC of a chassis has several machines behind one address.
-    *[(MAIL, {"devices": "".join(device(f"st-{node}", targets=node, agent=agent, parameters=DELAY
+    *[(MAIL, {"devices": "".join(device(f"st-{node}", targets=node, agent=agent, parameters=
+                                        (DELAY if node == "alice" else "")
                                         + BMC.format(node, "ip", "192.0.2.9")
                                         + BMC.format(f"{node}-1", parameter, f"of-{node}"))
                                  for node in ("alice", "bob"))})
@@ -235,7 +236,7 @@ def test_ordinary_clusters_have_no_findings(resources, more):
     ("fence-address-twice", "'st-alice' and 'st-bob' fence different nodes through the same", {
         "devices": DEVICES.replace("192.0.2.2", "192.0.2.1").replace("fence_ipmilan",
                                                                      "fence_bmc_redfish")}),
-    ("fence-race", "no fencing delay is configured", {"devices": DEVICES.replace(DELAY, "")}),
+    ("fence-race", "no fencing delay gives one node", {"devices": DEVICES.replace(DELAY, "")}),
     ("starts-without-fencing", "'lib' may start before a lost node is fenced (requires=nothing)", {
         "resources": MAIL.replace('<group id="mail">', '<group id="mail"><meta_attributes id="m">'
                                   '<nvpair id="m-r" name="requires" value="nothing"/>'

@@ -7,12 +7,13 @@ import shlex
 from typing import Iterator
 
 from mailha.check.cluster import Situation
-from mailha.cluster import resuming
-from mailha.cluster.cib import all_resources, is_zero, property_values
+from mailha.cluster import fence_race, resuming
+from mailha.cluster.cib import all_resources
 from mailha.cluster.device_parameters import TARGETS, fence_resources, unknown_error, unknown_names
-from mailha.cluster.devices import (devices, hosts_of_map, shared_addresses, unknown_node_warnings,
-                                    unknown_target_warnings)
-from mailha.cluster.fence_agents import BMC_DEVICE, DELAYS
+from mailha.cluster.devices import (devices, hosts_of_map, shared_addresses, skips_fencing,
+                                    unknown_node_warnings, unknown_target_warnings)
+from mailha.cluster.fence_agents import BMC_DEVICE
+from mailha.cluster.stonith import fencing_disabled
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 
@@ -154,28 +155,23 @@ def _shared_address(situation: Situation) -> Iterator[Finding]:
 
 def _fence_race(situation: Situation) -> Iterator[Finding]:
     """Yield a finding if two nodes that lose contact would fence each other at the same time."""
-    configured = devices(situation.cib)
-    if len(situation.cib.members()) != 2 or len(configured) < 2 or situation.votes.device_votes \
-            or situation.votes.tie_breaker:
+    is_disabled = fencing_disabled(situation.cib)[0]
+    race = None if is_disabled else fence_race.find(situation.cib, situation.votes)
+    if race is None:
         return
-    delays = property_values(situation.cib, "priority-fencing-delay")
-    for resource in all_resources(situation.cib.on("")):
-        if resource.identifier in configured:
-            delays = delays.union(*map(resource.values, DELAYS))
-    if any(value and not is_zero(value) for value in delays):
-        return
+    commands = [f"crm_resource -r {shlex.quote(device)} --set-parameter {race.parameter} "
+                f"--parameter-value {race.seconds}s" for device in race.devices]
     yield Finding(
-        catalog.FENCE_RACE, WARNING, "no fencing delay is configured for either node",
+        catalog.FENCE_RACE, WARNING, "no fencing delay gives one node a head start",
         "If the network between the nodes fails, they power each other off at the same time.",
-        f"crm_resource -r {next(iter(configured))} --set-parameter pcmk_delay_base "
-        "--parameter-value 5s")
+        "; ".join(commands))
 
 
 def _without_fencing(situation: Situation) -> Iterator[Finding]:
     """Yield the disks that may be mounted before a lost node is fenced."""
     for resource in all_resources(situation.cib):
         for value in resource.meta("requires"):
-            if resource.agent == "ocf:heartbeat:Filesystem" and value in ("nothing", "quorum"):
+            if resource.agent == "ocf:heartbeat:Filesystem" and skips_fencing(value):
                 yield Finding(
                     catalog.STARTS_WITHOUT_FENCING, CRITICAL,
                     f"'{resource.identifier}' may start before a lost node is fenced "

@@ -7,14 +7,13 @@ Timeouts that are merely below the agent's advice cause no finding.
 
 from __future__ import annotations
 
-import contextlib
 import math
 from typing import Iterator
 
 from mailha.check.cluster import Situation
 from mailha.agent import loading
-from mailha.agent.values import Invalid, Seconds
 from mailha.check.parameters import is_checked
+from mailha.cluster import durations
 from mailha.cluster.cib import Resource, all_resources
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
@@ -53,9 +52,6 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 
 
 def _shortest_timeout(resource: Resource, action: str) -> float:
-    timeouts = []
-    for text in resource.timeouts(action):
-        with contextlib.suppress(Invalid):  # such as ISO 8601, which Pacemaker accepts too
-            timeouts.append(Seconds(maximum=math.inf).parse(text or DEFAULT))
+    timeouts = [durations.seconds(text or DEFAULT) for text in resource.timeouts(action)]
     # Pacemaker takes 0 for its default.
     return min(filter(None, timeouts), default=math.inf)

@@ -12,14 +12,13 @@ from __future__ import annotations
 import math
 from typing import Iterator
 
-from mailha.agent.values import Invalid, Seconds
 from mailha.check import maintenance, sbd
 from mailha.check.cluster import Situation
 from mailha.check.node import local_disks
 from mailha.check.sbd import SbdFacts
 from mailha.cluster import boot
 from mailha.cluster import cib as cibs
-from mailha.cluster import disks, mirrors, quorum, watchdog, witness
+from mailha.cluster import disks, durations, mirrors, quorum, watchdog, witness
 from mailha.cluster.cib import (Cib, all_resources, name_in_force, only_value, property_command,
                                 property_values)
 from mailha.cluster.devices import devices, has_watchdog, uses_watchdog
@@ -201,11 +200,9 @@ def _wrong_timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
                              fencing_timeout)
 
 
-def _seconds(duration: str, default: float) -> float:
-    try:
-        return Seconds(maximum=math.inf).parse(duration)
-    except Invalid:
-        return default
+def _seconds(text: str, default: float) -> float:
+    duration = durations.seconds(text)
+    return default if duration is None else duration
 
 
 # sbd on a node

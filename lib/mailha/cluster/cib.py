@@ -12,14 +12,12 @@ about the name of the node.
 from __future__ import annotations
 
 import copy
-import math
 import re
 from typing import Iterable, Iterator
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha.agent.values import Invalid, Seconds
-from mailha.cluster import pacemaker, secrets
+from mailha.cluster import durations, pacemaker, secrets
 from mailha.common import errors
 from mailha.node.machine import Machine
 
@@ -295,10 +293,7 @@ class Resource:
         """Seconds after which the resource's failures expire; 0 if they never do, or if unknown."""
         if any(operation.get("on-fail") == "block" for operation in self.operations()):
             return 0.0
-        try:
-            return Seconds(maximum=math.inf).parse(only_value(self.meta("failure-timeout")))
-        except Invalid:
-            return 0.0
+        return durations.seconds(only_value(self.meta("failure-timeout"))) or 0.0
 
     @property
     def is_cloned(self) -> bool:
@@ -563,4 +558,4 @@ def score(text: str) -> int:
 
 def is_zero(duration: str) -> bool:
     """Return True if a Pacemaker duration ("0", "0s", "10s", "2min") is zero."""
-    return re.match(r"\s*[+-]?0+\s*[a-z]*\s*$", duration.lower()) is not None
+    return durations.seconds(duration) == 0

@@ -16,7 +16,7 @@ from mailha.cluster import device_parameters, pacemaker, secrets, watchdog
 from mailha.cluster.cib import (Cib, CibNode, Resource, all_resources, boolean, is_zero,
                                 property_values)
 from mailha.cluster.device_parameters import ADDRESS
-from mailha.cluster.fence_agents import BMC_DEVICE, PLUG, FencingMethod, method_of
+from mailha.cluster.fence_agents import BMC_DEVICE, LISTS_NO_NAMES, PLUG, FencingMethod, method_of
 from mailha.common import errors
 from mailha.node.machine import Machine
 
@@ -49,6 +49,7 @@ class Device(NamedTuple):
     node: the 'node' parameter in lower case if the agent fences only one node, and the CIB
         shows the value; otherwise "".
     is_stopped: True if the administrator has disabled the device.
+    listed: the nodes that an agent of cluster-glue lists when Pacemaker queries it, in lower case.
     """
 
     name: str
@@ -56,6 +57,7 @@ class Device(NamedTuple):
     nodes: frozenset[str] | None
     node: str
     is_stopped: bool
+    listed: frozenset[str] = frozenset()
 
     @property
     def method(self) -> FencingMethod:
@@ -76,6 +78,18 @@ class Device(NamedTuple):
         """Return True unless the configuration excludes the node from this device."""
         return self.nodes is None or node.lower() in self.nodes
 
+    def is_used_for(self, node: str) -> bool:
+        """Return True if Pacemaker uses the device for a node.
+
+        If the configuration lists no nodes, Pacemaker asks the agent for a list. If the agent
+        offers none, Pacemaker queries its status, and any reply means that the device is used.
+        """
+        if self.nodes is not None:
+            return self.may_fence(node)
+        if self.listed:
+            return node.lower() in self.listed
+        return self.agent not in LISTS_NO_NAMES
+
 
 def devices(cib: Cib) -> dict[str, Device]:
     """Return the fencing devices by id, except fence_watchdog. They are the same on each node."""
@@ -86,8 +100,10 @@ def devices(cib: Cib) -> dict[str, Device]:
             node = resource.value("node").lower() if method_of(agent).one_node else ""
             if node == secrets.PLACEHOLDER:
                 node = ""
+            hosts = resource.value("hostlist") or resource.value("hostname")
+            listed = frozenset(re.findall(r"[^\s,;:]+", hosts.lower()))
             by_name[resource.identifier] = Device(
-                resource.identifier, agent, _nodes_of(resource), node, resource.is_stopped)
+                resource.identifier, agent, _nodes_of(resource), node, resource.is_stopped, listed)
     return by_name
 
 
@@ -267,6 +283,11 @@ def why_not_fenced(cib: Cib, node: CibNode, usable: Collection[str], failed: Map
         names = ", ".join(f"'{name}'" for name in by_name)
         return f"none of the fencing devices ({names}) is configured for it"
     return "there is no fencing device"
+
+
+def skips_fencing(requires: str | None) -> bool:
+    """Return True if this value of 'requires' allows a start before a lost node is fenced."""
+    return (requires or "").lower() in ("nothing", "quorum")
 
 
 def unknown_node_warnings(cib: Cib) -> list[errors.Degraded]:

@@ -3,12 +3,8 @@
 
 from __future__ import annotations
 
-import contextlib
-from typing import Iterable
-
 from mailha.agent.loading import FENCE_AGENTS
-from mailha.agent.values import Invalid, Seconds
-from mailha.cluster import boot, devices, watchdog
+from mailha.cluster import boot, devices, durations, watchdog
 from mailha.cluster.cib import Cib, CibNode, Resource, all_resources, property_values
 from mailha.cluster.devices import Device
 from mailha.cluster.fence_agents import DELAYS, WATCHDOG
@@ -38,7 +34,7 @@ def longest(cib: Cib, node: CibNode, corosync: str, watchdog_time: float) -> flo
         last_time = sum(_success_time(cib, device, watchdog_time) for device in ways[-1])
     # A level ends with the first device that fails.
     failing_time = sum(_failure_time(cib, way[0]) for way in failing)
-    priority_delay = _seconds(property_values(cib, "priority-fencing-delay"))
+    priority_delay = durations.longest(property_values(cib, "priority-fencing-delay"))
     until_fencing = boot.detection_time(corosync) + priority_delay
     return until_fencing + failing_time + last_time + boot.FENCING_REPORT_TIME
 
@@ -77,9 +73,9 @@ def _timeout(cib: Cib, device: Device) -> float:
 
     Our agents give up by themselves. Under Pacemaker, the others wait until they are killed.
     """
-    default = _seconds(property_values(cib, "stonith-timeout")) or DEFAULT_TIMEOUT
+    default = durations.longest(property_values(cib, "stonith-timeout")) or DEFAULT_TIMEOUT
     resource = _resource(cib, device)
-    timeout = max(_seconds(resource.values(name)) or default for name in TIMEOUTS)
+    timeout = max(durations.longest(resource.values(name)) or default for name in TIMEOUTS)
     return min(timeout, boot.FAILED_LEVEL_TIME) if device.agent in FENCE_AGENTS else timeout
 
 
@@ -90,15 +86,6 @@ def _resource(cib: Cib, device: Device) -> Resource:
 def _delay(resource: Resource) -> float:
     """Return the longest delay of a device. pcmk_delay_base may have a value for each node."""
     base, maximum, *of_agent = [
-        _seconds(devices.hosts_of_map(resource.value(name)).values()) for name in DELAYS
+        durations.longest(devices.hosts_of_map(resource.value(name)).values()) for name in DELAYS
     ]
     return max(base, maximum) + sum(of_agent)
-
-
-def _seconds(values: Iterable[str | None]) -> float:
-    """Return the longest of some durations; 0 if none is set."""
-    durations = [0.0]
-    for value in filter(None, values):
-        with contextlib.suppress(Invalid):
-            durations.append(Seconds().parse(value))
-    return max(durations)

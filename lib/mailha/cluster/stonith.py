@@ -218,7 +218,7 @@ def _find_fencing_loophole(cib: Cib, resource: str) -> errors.Degraded | None:
                 remedy=f"enable it with '{property_command(cib, 'startup-fencing', 'true')}'")
     primitive = find(cib, resource)
     for value in primitive.meta("requires") if primitive else ():
-        if value is not None and value.lower() in ("nothing", "quorum"):
+        if devices.skips_fencing(value):
             return errors.Degraded(
                 f"requires={value} lets Pacemaker start '{resource}' before a lost node is fenced",
                 remedy="remove the meta-attribute from the resource, its template, its group and "

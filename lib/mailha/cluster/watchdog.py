@@ -14,7 +14,7 @@ import math
 import re
 from typing import NamedTuple
 
-from mailha.cluster import quorum
+from mailha.cluster import durations, quorum
 from mailha.cluster.cib import Cib, name_in_force, property_command, property_values
 from mailha.common import errors, text_files
 from mailha.node.machine import Machine
@@ -74,10 +74,6 @@ LINK = "/etc/systemd/system/corosync.service.requires/sbd.service"
 """This link exists if sbd is enabled."""
 
 VOTES_COMMAND = ("/usr/sbin/corosync-quorumtool", "-s")
-
-_SECONDS_PER_UNIT = {"": 1.0, "s": 1.0, "sec": 1.0, "ms": 0.001, "msec": 0.001, "m": 60.0,
-                     "min": 60.0,
-                     "h": 3600.0, "hr": 3600.0}
 
 
 class SbdSettings(NamedTuple):
@@ -159,10 +155,8 @@ def fencing_time(cib: Cib, sbd: SbdSettings) -> float:
     returned.
     """
     def seconds(value: str) -> float:
-        match = re.fullmatch(r"\s*\+?(\d+)\s*([a-z]*)\s*", value.lower())
-        if match and match[2] in _SECONDS_PER_UNIT:
-            return int(match[1]) * _SECONDS_PER_UNIT[match[2]]
-        return 2.0 * sbd.timeout
+        duration = durations.plain_seconds(value)
+        return 2.0 * sbd.timeout if duration is None else duration
 
     return max(seconds(value or "0") for value in property_values(cib, "stonith-watchdog-timeout"))
 

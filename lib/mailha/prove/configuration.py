@@ -10,9 +10,9 @@ from typing import Iterator
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha.cluster import constraints
-from mailha.cluster.cib import (INFINITY, NEW_NAMES, Cib, Resource, all_resources, boolean,
-                                is_zero, knows_new_names, only_value, property_values, score)
+from mailha.cluster import constraints, locations
+from mailha.cluster.cib import (NEW_NAMES, Cib, Resource, all_resources, boolean,
+                                is_zero, knows_new_names, only_value, property_values)
 from mailha.cluster.device_parameters import ADDRESS, TARGETS, fence_resources
 from mailha.cluster.devices import (Device, devices, has_watchdog, hosts_of_map, levels,
                                     uses_watchdog)
@@ -24,8 +24,6 @@ from mailha.prove import absent, agent_traits, bundles, remote
 
 MAX_NODES, MAX_RESOURCES = 16, 100
 """The size limits. A larger proof would take hours. Fence devices count as resources."""
-
-_EXPECTS_EQUAL = {"eq": True, "ne": False}
 
 
 class UnsupportedConfiguration(errors.Failed):
@@ -75,7 +73,6 @@ class SimulatedResource:
     stopped: bool
     critical: bool
     threshold: int
-    has_priority: bool
     ignores_stop_failure: bool
     on_failure: str
     monitored: bool
@@ -393,36 +390,15 @@ class ProvedConfiguration:
         return simulated
 
     def _find_bans(self) -> dict[tuple[str, str], str]:
-        """Map each banned (resource, node) pair to the id of the constraint that bans it.
-
-        A rule is considered only if it tests nothing but the node's name or kind. In an opt-in
-        cluster (symmetric-cluster=false), a missing constraint is also a ban; the resource's id is
-        then returned in place of a constraint id.
-        """
-        bans: dict[tuple[str, str], str] = {}
-        enabled: set[tuple[str, str]] = set()
-        for constraint in self._section("constraints").iter("rsc_location"):
-            names = [str(constraint.get("rsc")),
-                     *(str(reference.get("id")) for reference in constraint.iter("resource_ref"))]
-            for node in self.all_nodes:
-                scores = [rule.get("score", "0") for rule in constraint.findall("rule")
-                          if _matches_node(rule, node, self._kind(node))]
-                if constraint.get("node", "").lower() == node.lower():
-                    scores.append(constraint.get("score", "0"))
-                for place in [(name, node) for name in names] if scores else []:
-                    if any(score(value) == -INFINITY for value in scores):
-                        bans[place] = str(constraint.get("id"))
-                    else:
-                        enabled.add(place)
-        if not self._is_on_by_default("symmetric-cluster"):
-            bans.update({(resource.name, node): resource.name for node in self.all_nodes
-                         for resource in self.resources.values()
-                         if not {(resource.name, node), (resource.top, node)} & enabled})
-        return bans
+        kinds = {node: self._kind(node) for node in self.all_nodes}
+        tops = {resource.name: resource.top for resource in self.resources.values()}
+        return locations.bans(self.model, kinds, tops)
 
     def _kind(self, node: str) -> str:
         """Return the node's #kind attribute."""
-        return "cluster" if node in self.nodes else "container" if self.remotes[node] else "remote"
+        if node in self.nodes:
+            return locations.MEMBER
+        return "container" if self.remotes[node] else "remote"
 
     def _serialize(self) -> tuple[str, str]:
         """Return the CIB without its status as text: the attributes of <cib>, and the body."""
@@ -460,7 +436,6 @@ def _make_simulated_resource(resource: Resource, device: Device | None,
         resource.promoted_max, resource.is_stopped,
         critical=all(value is None or boolean(value) for value in resource.meta("critical")),
         threshold=resource.migration_threshold,
-        has_priority=score(only_value(resource.meta("priority"))) != 0,
         ignores_stop_failure=any(operation.get("name") == "stop"
                                  and operation.get("on-fail") == "ignore"
                                  for operation in resource.operations()),
@@ -485,15 +460,3 @@ def _owned_sets(element: Element) -> Iterator[tuple[Element, Element]]:
         for child in owner:
             if child.tag in ("instance_attributes", "meta_attributes", "cluster_property_set"):
                 yield owner, child
-
-
-def _matches_node(rule: Element, node: str, kind: str) -> bool:
-    """Return True if a rule tests only the node's name or kind, and matches this node."""
-    attributes, results = {"#uname": node, "#kind": kind}, []
-    for expression in rule:
-        actual = attributes.get(expression.get("attribute", ""))
-        operation = expression.get("operation", "")
-        if actual is None or operation not in _EXPECTS_EQUAL:
-            return False
-        results.append((expression.get("value") == actual) == _EXPECTS_EQUAL[operation])
-    return bool(results) and (any if rule.get("boolean-op") == "or" else all)(results)

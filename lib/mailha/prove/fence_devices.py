@@ -3,19 +3,15 @@
 
 from __future__ import annotations
 
-import re
 from typing import Iterator
 
-from mailha.cluster.cib import is_zero, property_values
+from mailha.cluster import fence_race
 from mailha.cluster.devices import shared_addresses
-from mailha.cluster.fence_agents import BMC_DEVICE, DELAYS, MANAGER, STORAGE
+from mailha.cluster.fence_agents import BMC_DEVICE
 from mailha.common.errors import join_names
 from mailha.prove import fencing
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.verdict import DATA, MINORITY, MUTUAL, NO_DEVICE, SERVICE, WRONG_NODE, Hazard
-
-_SECONDS_PER_UNIT = {"": 1, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "hr": 3600}
-"""The length of each duration unit in seconds. Smaller units count as zero."""
 
 
 def check(configuration: ProvedConfiguration) -> Iterator[Hazard]:
@@ -27,8 +23,8 @@ def check(configuration: ProvedConfiguration) -> Iterator[Hazard]:
         yield Hazard(SERVICE, MINORITY, "A node that is cut off from all other nodes fences them "
                      "and takes over, because no-quorum-policy=ignore lets one node act against "
                      f"{len(configuration.nodes) - 1}", "no-quorum-policy=stop (the default)")
-    if _has_fence_race(configuration):
-        yield _fence_race(configuration)
+    if race := fence_race.find(configuration.model, configuration.quorum):
+        yield _describe_race(race)
 
 
 def _find_unfenceable_nodes(configuration: ProvedConfiguration) -> Iterator[Hazard]:
@@ -118,44 +114,13 @@ def _can_fence_majority(configuration: ProvedConfiguration) -> bool:
         and any(_devices_for(configuration, node) for node in configuration.nodes)
 
 
-def _fence_race(configuration: ProvedConfiguration) -> Hazard:
+def _describe_race(race: fence_race.Race) -> Hazard:
     """Return the finding that two nodes may fence each other."""
-    node = min(configuration.nodes)
-    devices = {target: [device.name for device in _devices_for(configuration, target)]
-               for target in configuration.nodes}
-    has_own_devices = set(devices[node]).isdisjoint(*(devices[name]
-                                                      for name in devices if name != node))
-    # A hypervisor or a cloud powers a node off more slowly than a BMC, so propose a longer delay.
-    has_slow_device = any(device.device and device.device.method.kind == MANAGER
-                          for device in configuration.devices)
-    seconds = (15 if has_slow_device else 5) + max(
-        _seconds(_base_delay(device, node)) for device in _devices_for(configuration, node))
+    remedy = f"{race.parameter}={race.seconds}s for {join_names(race.devices)}"
+    if race.survivor:
+        remedy += f", so that {race.survivor} survives"
     return Hazard(SERVICE, MUTUAL, "The nodes lose contact and fence each other, so both are down",
-                  f"pcmk_delay_base={seconds}s for {join_names(devices[node])}, so that {node} "
-                  "survives"
-                  if has_own_devices
-                  else f"pcmk_delay_max={seconds}s for {join_names(devices[node])}",
-                  "both fence at the same time")
-
-
-def _has_fence_race(configuration: ProvedConfiguration) -> bool:
-    """Return True if two nodes can fence each other at once, because their delays are equal."""
-    if len(configuration.nodes) != 2 or configuration.quorum.device_votes \
-            or configuration.tie_breakers and not configuration.ignores_quorum:
-        return False
-    delay = property_values(configuration.model, "priority-fencing-delay")
-    if any(value and not is_zero(value) for value in delay) \
-            and any(resource.has_priority for resource in configuration.resources.values()):
-        return False
-    devices = [_devices_for(configuration, node) for node in configuration.nodes]
-    # With storage fencing, only one of the two nodes can win, so they cannot both go down.
-    if any(device.device and device.device.method.kind == STORAGE for device in sum(devices, [])):
-        return False
-    delays = [[_delay(device, node) for device in used]
-              for node, used in zip(configuration.nodes, devices)]
-    if not all(delays) or any("max" in value for values in delays for value in values):
-        return False
-    return len({tuple(sorted(values)) for values in delays}) == 1
+                  remedy, "both fence at the same time")
 
 
 def _devices_for(configuration: ProvedConfiguration, target: str) -> list[SimulatedResource]:
@@ -163,28 +128,3 @@ def _devices_for(configuration: ProvedConfiguration, target: str) -> list[Simula
     return [device for device in configuration.devices if fencing.is_used_for(device, target)
             and any(node != target and configuration.may_run(device, node)
                     for node in configuration.nodes)]
-
-
-def _delay(device: SimulatedResource, node: str) -> str:
-    """Return how long a device waits before it fences a node, or "max" if the delay is random."""
-    delays = {name: device.parameters.get(name, "0") for name in DELAYS}
-    if any(delays[name].rstrip("smin") not in ("", "0")
-           for name in ("pcmk_delay_max", "race_delay")):
-        return "max"
-    return str(_seconds(_base_delay(device, node)) + _seconds(delays["delay"]))
-
-
-def _base_delay(device: SimulatedResource, node: str) -> str:
-    """Return pcmk_delay_base, which may differ for each node ("alice:5s;bob:0")."""
-    base = device.parameters.get("pcmk_delay_base", "0")
-    if ":" in base:
-        pairs = dict(entry.split(":", 1)
-                     for entry in base.replace(";", " ").split() if ":" in entry)
-        return pairs.get(node, "0")
-    return base
-
-
-def _seconds(duration: str) -> int:
-    """Return a Pacemaker duration ("10", "10s", "2min") in seconds."""
-    match = re.match(r"\s*(\d+)\s*([a-z]*)", duration.lower())
-    return int(match[1]) * _SECONDS_PER_UNIT.get(match[2], 0) if match else 0

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import NamedTuple
 
 from mailha.cluster import fence_agents
@@ -55,22 +54,8 @@ def attempt(configuration: ProvedConfiguration, world: World, target: str) -> Fe
 
 
 def is_used_for(resource: SimulatedResource, target: str) -> bool:
-    """Return True if Pacemaker uses a device for a node.
-
-    If the configuration lists no nodes for a device, Pacemaker asks its agent for a list. If the
-    agent offers none, Pacemaker queries its status, and any reply means that the device is used.
-    """
-    if resource.device is None or resource.device.nodes is not None:
-        return resource.device is not None and resource.device.may_fence(target)
-    listed_hosts = _listed_hosts(resource)
-    if not listed_hosts and resource.device.agent in fence_agents.LISTS_NO_NAMES:
-        return False
-    return not listed_hosts or target.lower() in re.split(r"[\s,;:]+", listed_hosts.lower())
-
-
-def _listed_hosts(resource: SimulatedResource) -> str:
-    """Return the nodes that a cluster-glue agent lists when Pacemaker queries it."""
-    return resource.parameters.get("hostlist", "") or resource.parameters.get("hostname", "")
+    """Return True if a resource is a device that Pacemaker uses for a node."""
+    return resource.device is not None and resource.device.is_used_for(target)
 
 
 def _obstacle(configuration: ProvedConfiguration, world: World, name: str, target: str,

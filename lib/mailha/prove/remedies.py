@@ -8,6 +8,7 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from mailha.cluster.cib import INFINITY, boolean, score
+from mailha.cluster.devices import skips_fencing
 from mailha.cluster.fence_agents import STORAGE, method_of
 from mailha.cluster.mail_pair import is_mail_pair
 from mailha.prove import agent_traits, verdict
@@ -189,7 +190,7 @@ def _follow_drbd(cib: Element, clones: Collection[str | None]) -> bool:
 def _require_fencing(cib: Element, injected: Sequence[Fault]) -> bool:
     """Make every resource wait until a lost node is fenced, which is the default."""
     pairs = [(attributes, pair) for attributes in cib.iter("meta_attributes") for pair in attributes
-             if pair.get("name") == "requires" and pair.get("value") in ("nothing", "quorum")]
+             if pair.get("name") == "requires" and skips_fencing(pair.get("value"))]
     for attributes, pair in pairs:
         attributes.remove(pair)
     return bool(pairs)
