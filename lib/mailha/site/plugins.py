@@ -7,12 +7,11 @@ An administrator's tool, such as htop, is not among them.
 from __future__ import annotations
 
 import os
-import re
 from contextlib import suppress
 from typing import Collection, Sequence
 
-from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.open_files import of_memory
 from mailha.site import units
 from mailha.site.packages import SITE, PackageDatabase, matcher
 from mailha.site.units import InventoryUnit
@@ -40,14 +39,14 @@ def find(machine: Machine, database: PackageDatabase, site: Sequence[InventoryUn
 
 def _loaded_files(machine: Machine, unit_names: Collection[str]) -> set[str]:
     """Return the files that the units have mapped, by one process of each program."""
-    seen, paths = set(), set()
+    seen = set()
+    paths: set[str] = set()
     for pid, unit in units.processes(machine):
         if unit not in unit_names:
             continue
-        with suppress(OSError, errors.Failed):  # the process has ended
+        with suppress(OSError):  # the process has ended
             program = (unit, os.readlink(f"{machine.root}/proc/{pid}/exe"))
             if program not in seen:
                 seen.add(program)
-                maps = os.fsdecode(machine.files.read(f"/proc/{pid}/maps"))
-                paths.update(re.findall(r"(?m) r-xp [^/\n]*(/\S+)", maps))
+                paths.update(file.path for file in of_memory(machine, pid) if file.is_code)
     return paths

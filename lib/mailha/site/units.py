@@ -10,6 +10,7 @@ from typing import Iterable, Iterator, Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.open_files import of_descriptors
 from mailha.services.contents import SERVICES, SiteUnit
 from mailha.site.packages import SITE, Package, PackageDatabase, kind_of
 
@@ -176,15 +177,9 @@ def processes(machine: Machine) -> Iterator[tuple[int, str]]:
 
 def open_files(machine: Machine, pid: int) -> Iterator[tuple[str, bool]]:
     """Yield each path that a process has open, and whether it is open for writing."""
-    directory = f"{machine.root}/proc/{pid}/fd"
-    try:
-        for descriptor in os.listdir(directory):
-            link = f"{directory}/{descriptor}"
-            path = os.readlink(link)
-            if path.startswith("/") and not path.endswith(" (deleted)"):
-                yield path, bool(os.lstat(link).st_mode & 0o200)
-    except OSError:
-        return      # the process or the descriptor is gone
+    for file in of_descriptors(machine, pid):
+        if not file.is_deleted:
+            yield file.path, file.is_written
 
 
 def related(machine: Machine, database: PackageDatabase,
