@@ -50,6 +50,20 @@ done
 pkill -KILL -x mariadbd
 """
 
+LIBRARY = "/usr/lib/postfix/libpostfix-util.so"
+
+FILL_RUN = """
+mount -o remount,size=$(($(df -k --output=used /run | tail -n 1) + 1024))k /run
+cat /dev/zero >/run/fill || true
+"""
+
+WHILE_POSTGRESQL_IS_STOPPED = """
+crm_attribute -n maintenance-mode -v true; crm_resource --wait
+cd /var/lib/postgresql/*/main; unit=postgresql@$(basename $(dirname $PWD))-main
+systemctl stop $unit; {}; systemctl start $unit
+crm_attribute -n maintenance-mode --delete; crm_resource --wait
+"""
+
 XFS = Recipe("xfs", ("xfsprogs",))
 
 TO_XFS = """
@@ -102,6 +116,49 @@ def test_status_names_the_node_of_each_server(site):
     output = words(result)
     assert result.returncode == (0 if site.name == "bluemind" else 3), "the others have no MTA"
     assert "alice can take over" in output and f"is running on {site.roles()[0]}" in output
+
+
+def assert_takeover_in_doubt(site, name, text):
+    """Assert that status and switchover both name a finding."""
+    node = site.roles()[0]
+    wait_for(name, lambda: text in words(task(site.lab, node, "status", "--probe")))
+    report = json.loads(task(site.lab, node, "status", "--json").stdout)
+    assert report["takeover"]["text"].startswith("in doubt")
+    assert name in [finding["check"] for finding in report["findings"]]
+    refusal = task(site.lab, node, "switchover", "--dry-run")
+    assert refusal.returncode == 1 and "nothing was changed" in words(refusal)
+
+
+def wait_for_green_status(site):
+    node = site.roles()[0]
+    wait_for("a green status", lambda: task(site.lab, node, "status", "--probe").returncode == 0)
+
+
+@pytest.fixture
+def bluemind_site(site):
+    if site.name != "bluemind":
+        pytest.skip("one example is enough")
+    return site
+
+
+def test_standby_with_a_full_run_and_a_lost_library_is_in_doubt(bluemind_site):
+    site, standby = bluemind_site, bluemind_site.roles()[1]
+    sh(site.lab, standby, f"mv {LIBRARY} /root")
+    assert_takeover_in_doubt(site, "path-missing", f"{standby} lacks {LIBRARY}")
+    sh(site.lab, standby, f"mv /root/{os.path.basename(LIBRARY)} {LIBRARY}; {FILL_RUN}")
+    assert_takeover_in_doubt(site, "cannot-write", f"{standby} cannot create a file in /run")
+    sh(site.lab, standby, "rm /run/fill; mount -o remount,size=20% /run")
+    wait_for_green_status(site)
+
+
+def test_database_log_on_the_own_disk_is_in_doubt(bluemind_site):
+    site, node = bluemind_site, bluemind_site.roles()[0]
+    move_away = "mv pg_wal /var/lib/pg-wal; ln -s /var/lib/pg-wal pg_wal"
+    sh(site.lab, node, WHILE_POSTGRESQL_IS_STOPPED.format(move_away))
+    assert_takeover_in_doubt(site, "site-data", "writes to /var/lib/pg-wal/")
+    move_back = "rm pg_wal; mv /var/lib/pg-wal pg_wal"
+    sh(site.lab, node, WHILE_POSTGRESQL_IS_STOPPED.format(move_back))
+    wait_for_green_status(site)
 
 
 def test_switchover_moves_all_disks_of_one_server(site):

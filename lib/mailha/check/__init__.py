@@ -16,6 +16,8 @@ hidden_mail     mail below a mount point
 nodes, site, companions, postfix    differences between the nodes
 needs           interfaces, accounts and programs that the standby lacks
 requirements, standby               what setup has established, and a node has lost
+used_files, standby_files           the files that the running site uses, and the standby lacks
+writing, own_disks                  whether each node can create files where a start writes
 next_start      whether the running services could start again
 reach           ports that the standby can no longer reach
 clients         a pair that does not hold or wake its clients

@@ -11,6 +11,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.check.node import Facts
 from mailha.check.power import PowerReading
+from mailha.check.standby_files import Reply
 from mailha.cluster import quorum, stonith
 from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.devices import HiddenAddresses
@@ -37,6 +38,7 @@ class Situation:
     facts: the facts of each node that could be queried, by name.
     answer_times: the time on this node's clock at which each other node reported its own time.
     unresponsive: the nodes that were expected to answer and did not.
+    replies: what the nodes have of the files that another node uses.
     links: the output of corosync-cfgtool.
     corosync: the contents of corosync.conf.
     fencing: the verdict that the fencing-guard resource would give now on whether fencing works.
@@ -59,6 +61,7 @@ class Situation:
     facts: dict[str, Facts]
     answer_times: dict[str, float] = field(default_factory=dict)
     unresponsive: list[str] = field(default_factory=list)
+    replies: Sequence[Reply] = ()
     links: str = ""
     corosync: str = ""
     fencing: stonith.FencingVerdict = field(default_factory=lambda: stonith.FencingVerdict([]))

@@ -15,12 +15,11 @@ from fnmatch import fnmatch
 from itertools import chain
 from typing import Iterable
 
-from mailha.check import companions, disk_access, logins, ports, site
+from mailha.check import companions, disk_access, logins, ports, site, writing
 from mailha.check.companions import CompanionFacts
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
                                UnitFacts, local_disks, shared_disks)
-from mailha.check.space import LOCAL_DIRECTORIES
 from mailha.cluster import disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
@@ -94,7 +93,8 @@ def own_space(here: Inspection) -> list[space.Space]:
         return []
     table = mounts.mounts(here.machine)
     devices = [table.find(directory).device for directory in _mounted_directories(mail, table)]
-    local = [path for path in LOCAL_DIRECTORIES if table.find(path).device not in devices]
+    local = [path for path in ("/", "/var", *writing.DIRECTORIES)
+             if table.find(path).device not in devices]
     return space.measure(here.machine, local, TIMEOUT)
 
 

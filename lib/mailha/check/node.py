@@ -22,6 +22,7 @@ from mailha.check.ports import PortFacts
 from mailha.check.sbd import SbdFacts
 from mailha.check.selinux import SelinuxFacts
 from mailha.check.site import SiteFacts
+from mailha.check.standby_files import UsedFacts
 from mailha.check.system import SystemFacts
 from mailha.check.watch_settings import WatchFacts
 from mailha.cluster import disks
@@ -144,6 +145,8 @@ class Facts:
     sbd: the facts about sbd; None if the release does not report them.
     needs: see mailha.check.needs; None if the release does not report them.
     next_start: see mailha.check.next_start.
+    used: see mailha.check.standby_files; None if the release does not report it.
+    unwritable: see mailha.check.writing.
     clients: see mailha.check.clients.
     temporary_rules: see mailha.check.firewalld.
     selinux: see mailha.check.selinux.
@@ -199,6 +202,8 @@ class Facts:
     sync: dict[str, str] = field(default_factory=dict)
     outdated: dict[str, Outdated] = field(default_factory=dict)
     next_start: list[StartProblem] = field(default_factory=list)
+    used: UsedFacts | None = None
+    unwritable: dict[str, str] = field(default_factory=dict)
     reach: Reach = field(default_factory=Reach)
     banned: list[str] = field(default_factory=list)
     last_run: dict[str, str] = field(default_factory=dict)

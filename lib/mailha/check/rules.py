@@ -52,10 +52,12 @@ from mailha.check import (
     site,
     space,
     standby,
+    standby_files,
     system,
     timeouts,
     watch_settings,
     watchdog,
+    writing,
 )
 from mailha.check.cluster import Situation, empty_cib
 from mailha.check.collecting import Inspection
@@ -206,6 +208,8 @@ TABLE = (
     Rule(find_problems=deliveries.find_problems),
     Rule(find_problems=standby.find_problems),
     Rule("needs", collecting.site_needs, needs.find_problems),
+    Rule("used", _of_cluster(standby_files.collect), standby_files.find_problems),
+    Rule("unwritable", _of_cluster(writing.collect), writing.find_problems),
     Rule("one_node", collecting.one_node_list),
     Rule("neighbours", collecting.neighbours, postfix.find_problems),
     Rule("waiting", _of_machine(local_mail.collect), local_mail.find_problems, Scope.MACHINE),

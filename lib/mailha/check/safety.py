@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
+import json
 import os
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 
-from mailha.check import addresses, cluster, config_sync, flow, nodes, power, rules, watchdog
+from mailha.check import (addresses, cluster, config_sync, flow, nodes, power, rules, standby_files,
+                          watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.node import Facts, parse
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
@@ -95,6 +97,12 @@ def local_facts(machine: Machine) -> Facts:
     return facts
 
 
+def local_reply(machine: Machine, question: str) -> str:
+    """Return, as JSON, what this node has of another node's files. Raises errors.Failed."""
+    used = standby_files.parse_question(question)
+    return json.dumps(asdict(standby_files.answer(machine, read(machine, QUERY_TIMEOUT), used)))
+
+
 def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
     """Return all findings about the cluster that this node belongs to.
 
@@ -120,6 +128,7 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> Safet
                                          replace(situation, facts=dict(situation.facts)))
         if login:
             _add_other_nodes(machine, situation, report)
+    situation.replies = standby_files.ask(machine, situation, report.unknown)
     situation.foreign_owners = foreign_owners.result()
     situation.power = readings.result()
     _apply_rules(situation, report)
@@ -146,6 +155,7 @@ def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
     situation = _situation(machine, read(machine, 2 * QUERY_TIMEOUT), QUERY_TIMEOUT, quick=False)
     report = SafetyReport(situation.here)
     _add_other_nodes(machine, situation, report)
+    situation.replies = standby_files.ask(machine, situation, report.unknown)
     _apply_rules(situation, report)
     quick_facts = {node: rules.quick_part(facts) for node, facts in situation.facts.items()}
     quick_findings = cluster_findings(replace(situation, facts=quick_facts))

@@ -19,8 +19,6 @@ NOTE_PERCENT = 88
 value, so a disk that hovers around WARNING_PERCENT does not cause an alert every hour.
 """
 
-LOCAL_DIRECTORIES = ("/", "/var", "/var/log", "/var/lib/pacemaker", "/var/spool/postfix")
-
 ENOUGH_LOCAL_SPACE = 2 << 30
 """This many free bytes are enough on a local disk of any size, because it stores no mail."""
 

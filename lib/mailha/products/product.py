@@ -232,6 +232,10 @@ class Product:
         """Return the possible data directories of a resource; none or several if uncertain."""
         return resource.possible("data_dir") if self.has("data_dir") else []
 
+    def other_data(self, resource: Resource) -> Sequence[str]:
+        """Return the directories with users' data that the agent does not require to be shared."""
+        return ()
+
     def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
                    resource: ManagedResource) -> dict[str, Unit]:
         """Return the unit of each of these services, under the name that it has on the machine."""

@@ -250,6 +250,21 @@ def changed_files(machine: Machine, database: PackageDatabase, skipped: Iterable
     return sorted(changed)
 
 
+def is_generated(path: str) -> bool:
+    """Return True for a file that each node's system builds for itself."""
+    return path.endswith(_CACHE_SUFFIXES) or is_within(path, _GENERATED)
+
+
+def is_state_of_system(database: PackageDatabase, path: str) -> bool:
+    """Return True for a path in a directory of the operating system in /var/lib or /var/db."""
+    directory = "/".join(path.split("/")[:4])
+    parent, name = os.path.split(directory)
+    if parent != "/var/lib":
+        return parent == "/var/db" and name == "nscd"
+    kinds = database.kinds(directory) or {kind_of(name, name)}
+    return directory in SYSTEM_DIRECTORIES or SITE not in kinds
+
+
 def foreign_mounts(machine: Machine) -> set[str]:
     """Return the mount points that are no local disk. Their server may be down."""
     points = {mount.mount_point for mount in mounts.mounts(machine) if not is_volume(mount)}

@@ -23,6 +23,9 @@ from mailha.sync.peers import KEY, KNOWN_HOSTS, Peer
 FACTS = "mailha check --facts"
 """Reports facts about this node to `mailha check` on a peer."""
 
+FILES = "mailha check --files"
+"""Reports what this node has of the files that `mailha check` on a peer lists on stdin."""
+
 VISIT = "mailha drill --visit"
 """Logs in and sends a message, for `mailha drill` on a peer."""
 
@@ -53,11 +56,11 @@ JOIN = "mailha setup --join-task"
 The peer's SSH key is accepted only if its hash is stored in the cluster; see mailha.pair.access.
 """
 
-ALLOWED_COMMANDS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, CREATE_PATHS, JOIN)
+ALLOWED_COMMANDS = (PUSH, FACTS, FILES, VISIT, RECORD, STATUS, PROBE, ALERT, CREATE_PATHS, JOIN)
 """The commands that may be run with the config-sync key, in addition to replication."""
 
 REPLY_FORMS = {
-    FACTS: '"versions": ', ALERT: '"failures": ', VISIT: r'^\[\{"',
+    FACTS: '"versions": ', FILES: '"states": ', ALERT: '"failures": ', VISIT: r'^\[\{"',
     **dict.fromkeys((STATUS, PROBE), r'^\{\s*"format": \d'),
     **dict.fromkeys((RECORD, STANDALONE_RECORD), r'^\["[^"]*", \{')}
 """For each command that prints JSON: a pattern that its reply matches in all releases."""

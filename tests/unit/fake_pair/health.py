@@ -70,6 +70,11 @@ def no_new_paths(machine, occasion):
     pass
 
 
+@replaces("mailha.check.writing._create_file")
+def create_file(directory, uid):
+    pass
+
+
 @replaces("mailha.check.power.read")
 def no_power_readings(machine, *arguments):
     return []

@@ -39,6 +39,10 @@ class BluemindProduct(Product):
         """Return the units, whose names depend on the release."""
         return units.find(machine, {name: self.services[name] for name in names}, timeout)
 
+    def other_data(self, resource: Resource) -> Sequence[str]:
+        """Return the directory of the shared files, unless the administrator has an own list."""
+        return () if resource.possible("shared_dirs") else profile.OTHER_DATA
+
     def runs_unit(self, unit: str) -> bool:
         """Return True if the agent may run the unit. Other BlueMind units are ordinary services."""
         return unit in self.service_units or bool(_INSTANCE.fullmatch(unit))

@@ -1,0 +1,370 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Each file that the running site uses must be there after a failover.
+
+It may lie on the mail disk or a file server, be a log or a temporary file, belong to the operating
+system, or be copied by config-sync. Any other file must be the same on the standby; a package's
+file must only exist there. The standby cannot know these files, so `mailha check` asks it about
+them when it has the active node's facts.
+
+The rules are silent about what the administrator has left to one node, and about differences
+during an update.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import json
+import os
+import stat
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import TYPE_CHECKING, Iterator
+
+from mailha.check import companions, used_files, writing
+from mailha.check.own_disks import OwnDisks
+from mailha.check.site import has_site
+from mailha.check.used_files import Observation
+from mailha.cluster.cib import Cib, all_resources
+from mailha.common import errors
+from mailha.common.errors import join_names, printable
+from mailha.findings import catalog
+from mailha.findings.finding import WARNING, Finding
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.products.catalog import of_resource
+from mailha.services import contents, records
+from mailha.site import places
+from mailha.site.model import SYNC
+from mailha.site.packages import SITE, PackageDatabase
+from mailha.site.places import is_within
+from mailha.sync import pause, selection, settings, ssh
+from mailha.sync.selection import NOT_SELECTED, Selection
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
+    from mailha.check.node import Facts
+
+TIMEOUT = 10.0
+REPLY_TIMEOUT = 30.0
+
+ABSENT, PRESENT, DATA = "absent", "present", "data"
+"""The states of a path besides a digest. DATA is a directory of a product that holds files."""
+
+DIGESTED = 4 << 20
+"""Of a larger file, only the size and this many bytes at each end are compared."""
+
+MAX_DATA_DIRECTORIES = 1000
+
+_TABLE_SUFFIXES = (".db", ".lmdb", ".cdb")
+"""Two builds of one table differ, so its source is compared."""
+
+_POSTFIX_DIRECTORIES = ("/var/lib/postfix", "/var/spool/postfix")
+"""The first has only caches. The agent and mailha.check.postfix see to the queue."""
+
+_UNLESS_LOCAL = f"if each node may have its own, add the path to {companions.ONE_NODE_FILE} on both"
+
+
+@dataclass
+class UsedFile:
+    """A file or directory on one of the active node's own disks.
+
+    user: the unit or the resource that uses it.
+    state: a digest, PRESENT or DATA.
+    package: the package that has installed it, or "".
+    """
+
+    user: str
+    is_written: bool
+    state: str = PRESENT
+    package: str = ""
+
+
+@dataclass
+class UsedFacts:
+    """What the site uses on one node. It is also the question to another node.
+
+    packages: the versions of the files' packages.
+    workspaces: see mailha.check.used_files.Observation.
+    """
+
+    files: dict[str, UsedFile] = field(default_factory=dict)
+    packages: dict[str, str] = field(default_factory=dict)
+    workspaces: list[str] = field(default_factory=list)
+
+
+@dataclass
+class Reply:
+    """What a node has of the things that another node uses.
+
+    states: for each file, a digest, PRESENT or ABSENT.
+    packages: the versions of the packages that it has.
+    unwritable: see mailha.check.writing.
+    node, active: the node that replies, and the one that uses the files.
+    """
+
+    states: dict[str, str] = field(default_factory=dict)
+    packages: dict[str, str] = field(default_factory=dict)
+    unwritable: dict[str, str] = field(default_factory=dict)
+    node: str = ""
+    active: str = ""
+
+
+# The active node
+
+
+def collect(machine: Machine, cib: Cib) -> UsedFacts:
+    """Return what the site uses here; nothing on a standby. Raises errors.Failed or OSError."""
+    observation = used_files.observe(machine, cib)
+    _look_up_packages(machine, observation)
+    files = {}
+    for path, sighting in observation.files.items():
+        package = "" if sighting.is_written else sighting.package or ""
+        if not sighting.is_of_system:
+            files[path] = UsedFile(sighting.unit, sighting.is_written, package=package)
+    data = _data_directories(machine, cib)
+    if not files and not data:
+        return UsedFacts(workspaces=sorted(observation.workspaces))
+
+    def compare_used_files() -> bytes:
+        own = OwnDisks(machine, cib)
+        for path, file in files.items():
+            file.state = _state(machine, own, path, file)
+        for path, resource in data.items():
+            real = own.resolve(path)
+            if real and own.is_on_disk(real) and _has_files(machine, real):
+                files[real] = UsedFile(resource, is_written=True, state=DATA)
+        return json.dumps(asdict(UsedFacts(_without_settled(machine, cib, files)))).encode()
+
+    reply = machine.children.bounded(compare_used_files, timeout=TIMEOUT)
+    facts = documents.load(UsedFacts, json.loads(reply))
+    names = {file.package for file in facts.files.values() if file.package}
+    facts.packages = pause.versions(machine, sorted(names))
+    facts.workspaces = sorted(observation.workspaces)
+    return facts
+
+
+def _look_up_packages(machine: Machine, observation: Observation) -> None:
+    """Complete the new sightings. Only they need the package database, which is slow to read."""
+    new = [path for path, sighting in observation.files.items() if sighting.package is None]
+    if not new:
+        return
+    database = PackageDatabase(machine)
+    for path in new:
+        sighting = observation.files[path]
+        # The administrator or a service changes the files in /etc and /var.
+        owner = None if is_within(path, ["/etc", "/var"]) else database.owner(path)
+        sighting.package = owner.name.partition(":")[0] if owner else ""
+        if owner:
+            sighting.is_of_system = owner.kind != SITE and not sighting.is_written
+        else:
+            sighting.is_of_system = places.is_state_of_system(database, path)
+    used_files.save(machine, observation)
+
+
+def _data_directories(machine: Machine, cib: Cib) -> dict[str, str]:
+    """Return the directories whose files are open too briefly to be seen, with their resource."""
+    directories = {}
+    for resource in used_files.members(cib):
+        product = of_resource(resource)
+        if product and records.is_active(machine, resource.identifier):
+            for path in product.other_data(resource):
+                if not used_files.is_disposable(path):
+                    directories[path] = f"'{resource.identifier}'"
+    return directories
+
+
+def _has_files(machine: Machine, directory: str) -> bool:
+    levels = itertools.islice(os.walk(machine.root + directory), MAX_DATA_DIRECTORIES)
+    return any(names for _, _, names in levels)
+
+
+def _without_settled(machine: Machine, cib: Cib, files: dict[str, UsedFile]) -> dict[str, UsedFile]:
+    """Leave out what config-sync copies, and what its rules or the administrator keep local."""
+    local = [*_POSTFIX_DIRECTORIES, *companions.read_one_node_list(machine)]
+    if machine.files.exists(contents.FILE):
+        site = contents.read(machine)
+        local += itertools.chain(site.machine, *site.local.values())
+    local = [path for path in local if path.startswith("/")]
+    selections = []
+    for resource in all_resources(cib):
+        if resource.agent == SYNC:
+            with suppress(errors.MailhaError):  # it does not run here, so it copies nothing
+                sender = settings.read(machine, resource.identifier)
+                selections.append(selection.select(machine, sender))
+    selections = selections or [Selection([])]
+    unsettled = {}
+    for path, file in files.items():
+        is_unselected = all(rules.why_not(path) == NOT_SELECTED for rules in selections)
+        if is_unselected and file.state != ABSENT and not is_within(path, local):
+            unsettled[path] = file
+    return unsettled
+
+
+def _state(machine: Machine, own: OwnDisks, path: str, file: UsedFile) -> str:
+    """Return what this node has at a path. Only a regular file on a local disk is read."""
+    real = own.resolve(path)
+    if real and not os.path.exists(machine.root + real):
+        return ABSENT
+    if not real or file.package:
+        return PRESENT
+    source, suffix = os.path.splitext(path)
+    if suffix in _TABLE_SUFFIXES and not file.is_written:
+        real_source = own.resolve(source)
+        if real_source and os.path.isfile(machine.root + real_source):
+            real = real_source
+    return _digest(machine.root + real)
+
+
+def _digest(path: str) -> str:
+    try:
+        if not stat.S_ISREG(os.lstat(path).st_mode):
+            return PRESENT
+        with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+            size = os.fstat(file.fileno()).st_size
+            digest = hashlib.sha256(b"%d %s" % (size, file.read(DIGESTED)))
+            file.seek(max(size - DIGESTED, DIGESTED))
+            digest.update(file.read(DIGESTED))
+    except FileNotFoundError:
+        return ABSENT
+    return digest.hexdigest()[:16]
+
+
+# The standby
+
+
+def answer(machine: Machine, cib: Cib, used: UsedFacts) -> Reply:
+    """Return what this node has of another node's files. Raises errors.Failed."""
+
+    def compare_used_files() -> bytes:
+        own = OwnDisks(machine, cib)
+        states = {path: _state(machine, own, path, file) for path, file in used.files.items()}
+        return json.dumps(states).encode()
+
+    states = json.loads(machine.children.bounded(compare_used_files, timeout=TIMEOUT))
+    unwritable = writing.find_unwritable(machine, cib, [*writing.DIRECTORIES, *used.workspaces])
+    return Reply(states, pause.versions(machine, list(used.packages)), unwritable)
+
+
+def parse_question(text: str) -> UsedFacts:
+    """Parse what ask() has sent. Raises errors.Failed."""
+    try:
+        return documents.load(UsedFacts, json.loads(text))
+    except (ValueError, TypeError):
+        raise errors.Failed("the input is not a list of files from the other node") from None
+
+
+def ask(machine: Machine, situation: Situation, unknown: list[str]) -> list[Reply]:
+    """Return the replies of the nodes that could take over. unknown: gets the errors."""
+    replies = []
+    for active, node in itertools.permutations(situation.facts, 2):
+        used = situation.facts[active].used
+        if active not in situation.active_nodes or not used or used == UsedFacts():
+            continue
+        is_reachable = node == situation.here or node in situation.answer_times
+        # A node without this fact has an older release, which does not know the question.
+        if is_reachable and situation.facts[node].used is not None:
+            try:
+                reply = _reply_of(machine, situation, node, used)
+            except (errors.MailhaError, OSError) as error:
+                unknown.append(f"whether {node} has the files that the site uses: {error}")
+            else:
+                reply.node = node
+                reply.active = active
+                replies.append(reply)
+    return replies
+
+
+def _reply_of(machine: Machine, situation: Situation, node: str, used: UsedFacts) -> Reply:
+    if node == situation.here:
+        return answer(machine, situation.cib, used)
+    question = json.dumps(asdict(used)).encode()
+    for output in ssh.run_remote(machine, node, ssh.FILES, REPLY_TIMEOUT, question):
+        with suppress(ValueError, TypeError):
+            return documents.load(Reply, json.loads(output))
+    raise errors.Failed("it has not answered")
+
+
+# The rules
+
+
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the files that would be missing or different after a failover."""
+    if situation.service is None or situation.service.is_changing(situation.status):
+        return
+    for active, node in itertools.permutations(situation.facts, 2):
+        facts = situation.facts[active]
+        if facts.used and active in situation.active_nodes:
+            replies = (one for one in situation.replies if (one.active, one.node) == (active, node))
+            reply = next(replies, Reply())
+            files = _without_reported(facts, facts.used.files)
+            yield from _local_data(files, reply, active)
+            if not _is_updating(facts, situation.facts[node]):
+                yield from _lacking(situation.cib, files, facts.used.packages, reply)
+
+
+def _without_reported(facts: Facts, files: dict[str, UsedFile]) -> dict[str, UsedFile]:
+    """Leave out the files that other rules compare in a better way."""
+    compared = [*facts.site.directories, *facts.files, *filter(None, [facts.logins.sasldb])]
+    return {path: file for path, file in files.items() if not is_within(path, compared)}
+
+
+def _is_updating(active: Facts, standby: Facts) -> bool:
+    if active.versions != standby.versions:
+        return True
+    installed = active.site.installed
+    return any(
+        installed.get(name) != standby.site.installed.get(name, installed.get(name))
+        for name in active.site.listed
+    )
+
+
+def _local_data(files: dict[str, UsedFile], reply: Reply, active: str) -> Iterator[Finding]:
+    """Yield the files that the site writes. Without a reply, they cannot count as the same."""
+    by_user: dict[str, list[str]] = {}
+    for path, file in sorted(files.items()):
+        if file.is_written and reply.states.get(path) != file.state:
+            by_user.setdefault(file.user, []).append(path)
+    for user, paths in by_user.items():
+        yield Finding(
+            catalog.SITE_DATA,
+            WARNING,
+            printable(f"{_describe(user)} writes to {join_names(paths)} on {active}'s own disk"),
+            "After a failover, this data is missing or out of date.",
+            f"stop the service, and move the data to the mail disk; {_UNLESS_LOCAL}",
+            active,
+        )
+
+
+def _lacking(
+    cib: Cib, files: dict[str, UsedFile], packages: dict[str, str], reply: Reply
+) -> Iterator[Finding]:
+    """Yield the files that the site reads, and that a node lacks or has in another version."""
+    copy = f"copy it from {reply.active}, and let config-sync keep it equal; {_UNLESS_LOCAL}"
+    groups: dict[tuple[str, str, str], list[str]] = {}
+    for path, file in sorted(files.items()):
+        state = reply.states.get(path, file.state)
+        if file.is_written or state == file.state:
+            continue
+        if not file.package:
+            verb = "lacks" if state == ABSENT else "has another version of"
+            groups.setdefault((verb, file.user, copy), []).append(path)
+        elif reply.packages.get(file.package) == packages.get(file.package):
+            remedy = f"reinstall the package {file.package}"
+            groups.setdefault(("lacks", file.user, remedy), []).append(path)
+        elif file.package not in reply.packages and not has_site(cib):  # else: package-missing
+            remedy = f"install the package {file.package}"
+            groups.setdefault(("lacks", file.user, remedy), []).append(path)
+    for (verb, user, remedy), paths in groups.items():
+        yield Finding(
+            catalog.PATH_MISSING,
+            WARNING,
+            printable(f"{reply.node} {verb} {join_names(paths)}, which {_describe(user)} uses"),
+            "After a failover, the service may not start, or may work with old data.",
+            remedy,
+            reply.node,
+        )
+
+
+def _describe(user: str) -> str:
+    return "a service of the cluster" if user == used_files.PACEMAKER else user

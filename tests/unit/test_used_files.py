@@ -1,0 +1,374 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha check` looks at what the site has open, and asks whether the standby has it too."""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import json
+import mmap
+import os
+import shutil
+from dataclasses import asdict
+
+import pytest
+from fake_machine import FakeMachine
+from fake_pair import serving_pair
+from test_check import CYRUS, GUARD, IP, disk, group, primitive, situation
+from test_site_inventory import Server
+
+from mailha.check import companions, rules, standby_files, used_files, writing
+from mailha.check.node import parse
+from mailha.findings.readiness import readiness
+from mailha.node import open_files
+from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
+from mailha.services import contents, records
+from mailha.services.contents import Contents
+from mailha.sync import ssh
+from mailha.sync.settings import SyncSettings
+
+POSTFIX = primitive("mta", "systemd:postfix")
+SYNC = primitive("config", "ocf:mailha:config-sync")
+MAIL = group(GUARD, disk("lib"), CYRUS, POSTFIX, IP, SYNC, primitive("db", "ocf:heartbeat:pgsql"))
+PLUGIN = "/usr/lib/postfix/postfix-pcre.so"
+ROWS = [rule for rule in rules.TABLE if rule.key in ("used", "unwritable")]
+
+
+class Node(Server):
+    """A node whose processes are directories in its /proc."""
+
+    def __init__(self, root):
+        super().__init__(root)
+        self.machine.clock = FakeMachine().clock
+        self.machine.processes.age = lambda process: (
+            self.machine.clock.monotonic() - (self._starts[process.pid])
+        )
+        self._starts = {}
+        self.mount("/run", "tmpfs")
+        self.put("/tmp/")
+        self.install("postfix-pcre", PLUGIN)
+        self.has_version("1.0")
+
+    def has_version(self, version):
+        status = f"Package: postfix-pcre\nStatus: install ok installed\nVersion: {version}\n"
+        self.put("/var/lib/dpkg/status", status if version else "")
+
+    def start(self, unit, *, reads=(), writes=(), directory="/"):
+        """Start a process, and return its pid."""
+        pid = 100 + len(self._starts)
+        self._starts[pid] = self.machine.clock.monotonic()
+        self.put(f"/proc/{pid}/cgroup", f"0::/system.slice/{unit}.service\n")
+        self.put(f"/proc/{pid}/stat", f"{pid} (x) S 1 {'0 ' * 17}{pid}")
+        maps = [f"0-1 r--p 0 08:01 1    {path}\n" for path in reads]
+        self.put(f"/proc/{pid}/maps", "".join(maps))
+        self.put(f"/proc/{pid}/fd/")
+        os.symlink(directory, f"{self.root}/proc/{pid}/cwd")
+        for number, path in enumerate(writes):
+            os.symlink(path, f"{self.root}/proc/{pid}/fd/{number}")
+        for path in (*reads, *writes):
+            if not os.path.lexists(f"{self.root}{path}") and not path.endswith("(deleted)"):
+                self.put(path, "content")
+        return pid
+
+    def end(self, pid):
+        shutil.rmtree(f"{self.root}/proc/{pid}")
+
+    def remove(self, path):
+        os.remove(f"{self.root}{path}")
+
+
+class Pair:
+    """bob is active, and asks alice."""
+
+    def __init__(self, root, monkeypatch):
+        self.bob, self.alice = Node(root / "bob"), Node(root / "alice")
+        self.bob.mount("/var/lib/cyrus", "ext4")
+        self.resources, self.unknown, self.changes = MAIL, [], {}
+        monkeypatch.setattr(ssh, "run_remote", self._run_remote)
+
+    def _run_remote(self, machine, node, command, timeout, stdin):
+        assert (node, command) == ("alice", ssh.FILES) and command in ssh.ALLOWED_COMMANDS
+        used = standby_files.parse_question(stdin.decode())
+        reply = standby_files.answer(self.alice.machine, self.cib, used)
+        yield json.dumps(asdict(reply)).encode()
+
+    @property
+    def cib(self):
+        return situation(self.resources).cib
+
+    def findings(self, here="bob"):
+        state = situation(self.resources)
+        for name, node in ("bob", self.bob), ("alice", self.alice):
+            facts = rules.collect(node.machine, state.cib, name, ROWS)
+            assert not facts.unknown
+            state.facts[name] = parse(facts.to_json())
+        vars(state.facts["alice"]).update(self.changes)
+        state.here, state.answer_times = here, {"alice": 0.0}
+        state.replies = standby_files.ask(getattr(self, here).machine, state, self.unknown)
+        return rules.apply(state, ROWS)
+
+    def texts(self):
+        return [finding.found for finding in self.findings()]
+
+    def minute(self):
+        used_files.observe(self.bob.machine, self.cib)
+        self.bob.machine.clock.sleep(60)
+
+
+@pytest.fixture
+def pair(tmp_path, monkeypatch):
+    return Pair(tmp_path, monkeypatch)
+
+
+def assert_in_doubt(findings):
+    ready = readiness(findings, "alice")
+    assert ready.takeover and ready.switchover
+
+
+def test_real_process_shows_its_files(tmp_path):
+    for name in ("read", "written", "mapped name", "gone"):
+        (tmp_path / name).write_text("x")
+    with open(tmp_path / "mapped name", "r+b") as file:
+        mapping = mmap.mmap(file.fileno(), 1)
+    with mapping, open(tmp_path / "read"), open(tmp_path / "written", "a"), open(tmp_path / "gone"):
+        (tmp_path / "gone").unlink()
+        opened = set(open_files.of_descriptors(Machine(), os.getpid()))
+        mapped = set(open_files.of_memory(Machine(), os.getpid()))
+    assert {
+        (f"{tmp_path}/read", False, False, False),
+        (f"{tmp_path}/written", True, False, False),
+        (f"{tmp_path}/gone", False, True, False),
+    } <= opened
+    assert (f"{tmp_path}/mapped name", True, False, False) in mapped
+    assert any(file.is_code and not file.is_written for file in mapped)
+
+
+def test_undamaged_site_has_no_finding(pair):
+    bob = pair.bob
+    bob.mount("/srv/archive", "nfs4")
+    bob.install("systemd", "/var/lib/systemd/", "/usr/lib/libsystemd.so")
+    for node in bob, pair.alice:
+        node.put("/opt/filter/rules", "the same")
+    reads = [PLUGIN, "/opt/filter/rules", "/usr/lib/libsystemd.so", "/var/lib/sss/mc/passwd"]
+    reads += ["/usr/lib/locale/locale-archive", "/etc/ld.so.cache", "/etc/passwd"]
+    reads += ["/usr/lib/old.so (deleted)", "/var/lib/systemd/catalog/database"]
+    writes = ["/var/lib/cyrus/mailboxes.db", "/srv/archive/1.", "/var/log/mail", "/opt/x/out.log"]
+    writes += ["/var/lib/postfix/prng_exch", "/run/x/state", "/var/tmp/x", "/var/cache/x/index"]
+    writes += ["/var/lib/x/x.lock", "/memfd:a/../b (deleted)", "/dev/zero (deleted)"]
+    bob.start("cyrus-imapd", reads=reads, writes=writes, directory="/var/lib/cyrus")
+    bob.start("backup", writes=["/srv/backup/archive"])
+    assert pair.texts() == [] and not pair.unknown
+
+
+@pytest.mark.parametrize("here", ["bob", "alice"])
+def test_data_on_the_own_disk_stop_a_switchover_until_they_have_moved(pair, here):
+    pair.alice.put("/var/lib/wal/0001", "old")
+    pid = pair.bob.start("postfix@-", writes=["/var/lib/wal/0001"])
+    [finding] = findings = pair.findings(here)
+    assert finding.found == "postfix@-.service writes to /var/lib/wal/0001 on bob's own disk"
+    assert_in_doubt(findings)
+    pair.bob.end(pid)
+    shutil.move(f"{pair.bob.root}/var/lib/wal", f"{pair.bob.root}/var/lib/cyrus/wal")
+    os.symlink("/var/lib/cyrus/wal", f"{pair.bob.root}/var/lib/wal")
+    pair.bob.start("postfix@-", writes=["/var/lib/cyrus/wal/0001"])
+    assert not pair.findings(here)
+
+
+def test_second_local_disk_is_no_mail_disk_but_a_pool_of_the_cluster_is(pair):
+    pair.bob.mount("/srv/fast", "xfs")
+    pair.bob.start("cyrus-imapd", writes=["/srv/fast/index"])
+    assert "/srv/fast/index" in pair.texts()[0]
+    pair.resources = group(GUARD, disk("lib"), primitive("m", "systemd:srv-fast.mount"), CYRUS)
+    assert not pair.texts()
+
+
+def test_table_must_be_the_same_on_the_standby(pair):
+    pair.bob.start("postfix", reads=["/srv/conf/users"])
+    assert pair.texts() == ["alice lacks /srv/conf/users, which postfix.service uses"]
+    pair.alice.put("/srv/conf/users", "CONTENT")
+    assert pair.texts()[0].startswith("alice has another version of /srv/conf/users,")
+    assert_in_doubt(pair.findings())
+    pair.alice.put("/srv/conf/users", "content")
+    assert not pair.texts()
+
+
+def test_compiled_table_is_compared_by_its_source(pair):
+    for node in pair.bob, pair.alice:
+        node.put("/etc/aliases", "root: anna")
+        node.put("/etc/aliases.db", str(node.root))
+    pair.bob.start("postfix", reads=["/etc/aliases.db"])
+    assert not pair.texts()
+    pair.alice.put("/etc/aliases", "root: bert")
+    assert "has another version of /etc/aliases.db" in pair.texts()[0]
+    pair.alice.remove("/etc/aliases.db")
+    assert "lacks /etc/aliases.db" in pair.texts()[0]
+
+
+@pytest.mark.parametrize("setting", ["include", "exclude", "one-node", "site"])
+def test_file_that_is_copied_or_local_on_purpose_is_not_reported(pair, setting):
+    pair.bob.start("postfix", reads=["/srv/conf/users"], writes=["/srv/conf/state"])
+    assert len(pair.texts()) == 2
+    if setting == "one-node":
+        pair.bob.put(companions.ONE_NODE_FILE, "/srv/conf\n")
+    elif setting == "site":
+        pair.bob.put(contents.FILE, Contents(machine=["/srv/conf"]).to_json())
+    else:
+        SyncSettings("config", "bob", 1, **{setting: ["/srv/conf/"]}).write(pair.bob.machine)
+    assert not pair.texts()
+
+
+@pytest.mark.parametrize(
+    ("version", "remedy"),
+    [("1.0", "reinstall the package postfix-pcre"), ("", "install the package postfix-pcre")],
+)
+def test_standby_needs_the_files_of_packages(pair, version, remedy):
+    pair.bob.start("postfix", reads=[PLUGIN])
+    pair.alice.remove(PLUGIN)
+    pair.alice.has_version(version)
+    assert [(finding.remedy, finding.node) for finding in pair.findings()] == [(remedy, "alice")]
+
+
+def test_update_of_one_node_causes_no_finding(pair):
+    pair.bob.start("postfix", reads=[PLUGIN])
+    pair.alice.remove(PLUGIN)
+    pair.alice.has_version("2.0")
+    assert not pair.texts()
+    pair.bob.start("postfix", reads=["/usr/lib/postfix/generated"])
+    pair.changes = {"versions": {"Postfix": "4.0"}}
+    assert not pair.texts()
+
+
+def test_file_of_a_short_process_is_remembered_until_its_service_restarts(pair):
+    master = pair.bob.start("postfix")
+    helper = pair.bob.start("postfix", reads=["/srv/conf/users"])
+    pair.minute()
+    pair.bob.end(helper)
+    pair.minute()
+    assert len(pair.texts()) == 1
+    pair.bob.end(master)
+    pair.bob.start("postfix")
+    assert not pair.texts()
+
+
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_removed_or_long_unused_file_is_forgotten(pair, is_removed):
+    pair.bob.start("postfix")
+    helper = pair.bob.start("postfix", writes=["/srv/state"])
+    pair.minute()
+    pair.bob.end(helper)
+    if is_removed:
+        pair.bob.remove("/srv/state")
+    else:
+        pair.bob.machine.clock.sleep(used_files.MEMORY)
+    assert not pair.texts()
+
+
+def test_package_database_is_read_only_for_new_files(pair):
+    pair.bob.start("postfix", reads=[PLUGIN])
+    pair.findings()
+    pair.bob.machine.children.answer(["dpkg-query"], code=1)
+    assert not pair.findings()
+
+
+def test_daemon_of_another_agent_counts_but_pacemaker_does_not(pair):
+    pair.bob.start("pacemaker", writes=["/srv/of-pacemaker"])
+    pair.bob.start("pacemaker", writes=["/var/lib/cyrus/base", "/srv/wal"])
+    assert not pair.texts()  # so far it may be a monitor
+    pair.minute()
+    assert pair.texts() == ["a service of the cluster writes to /srv/wal on bob's own disk"]
+
+
+def test_services_of_a_site_count_but_its_jobs_do_not(pair):
+    guarded = {"app@.service": "g_site_services", "cron.service": "g_site_jobs"}
+    pair.bob.put(contents.FILE, Contents("g", guarded=guarded).to_json())
+    parts = [primitive(part, contents.SERVICES_AGENT, part=part) for part in ("services", "jobs")]
+    pair.resources = group(GUARD, disk("lib"), CYRUS, *parts)
+    pair.bob.start("cron", writes=["/root/dump.sql"])
+    pair.bob.start("app@1", directory="/root/app", reads=["/root/app/key"])
+    assert pair.texts() == ["alice lacks /root/app and /root/app/key, which app@1.service uses"]
+
+
+def test_shared_files_of_bluemind_on_the_own_disk_are_reported(pair):
+    pair.resources = group(GUARD, disk("lib"), primitive("imapd", "ocf:mailha:bluemind"))
+    pair.bob.put(records.path_of("imapd"))
+    pair.bob.put("/var/spool/bm-filehosting/example.com/")
+    pair.bob.put("/var/backups/bluemind/dump")
+    assert not pair.texts()
+    pair.bob.put("/var/spool/bm-filehosting/example.com/offer.pdf")
+    assert pair.texts() == ["'imapd' writes to /var/spool/bm-filehosting on bob's own disk"]
+
+
+def test_older_standby_is_not_asked(pair, monkeypatch):
+    pair.bob.start("postfix", reads=["/srv/conf/users"], writes=["/srv/state"])
+    pair.changes = {"used": None}
+    monkeypatch.setattr(ssh, "run_remote", None)
+    assert pair.texts() == ["postfix.service writes to /srv/state on bob's own disk"]
+
+
+def test_missing_reply_is_unknown(pair, monkeypatch):
+    def fail(*arguments):
+        raise ChildFailed("ssh has failed", command=["ssh"])
+
+    pair.bob.start("postfix", reads=["/srv/conf/users"])
+    monkeypatch.setattr(ssh, "run_remote", fail)
+    assert not pair.texts()
+    assert pair.unknown == ["whether alice has the files that the site uses: ssh has failed"]
+
+
+def fail_writes(monkeypatch, directory, number):
+    def create_file(path, uid):
+        if path.startswith(directory):
+            raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(writing, "_create_file", create_file)
+
+
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EROFS])
+def test_standby_that_cannot_write_to_run_is_in_doubt(pair, monkeypatch, number):
+    fail_writes(monkeypatch, f"{pair.alice.root}/run", number)
+    assert pair.texts() == [f"alice cannot create a file in /run: {os.strerror(number)}"]
+    assert_in_doubt(pair.findings())
+
+
+def test_full_disk_of_the_active_node_stops_no_switchover(pair, monkeypatch):
+    fail_writes(monkeypatch, f"{pair.bob.root}/run", errno.ENOSPC)
+    [finding] = pair.findings()
+    assert not readiness([finding], "alice").switchover
+
+
+def test_standby_tests_where_the_site_keeps_its_temporary_files(pair, monkeypatch):
+    for node in pair.bob, pair.alice:
+        node.mount("/srv/scratch", "ext4")
+    fail_writes(monkeypatch, f"{pair.alice.root}/srv/scratch", errno.ENOSPC)
+    assert not pair.texts()
+    pair.bob.put("/srv/scratch/sql/")
+    pair.bob.start("cyrus-imapd", writes=["/srv/scratch/sql/ib1 (deleted)"])
+    assert pair.texts() == ["alice cannot create a file in /srv/scratch: No space left on device"]
+
+
+def test_mount_point_of_the_mail_disk_is_not_tested(pair, monkeypatch):
+    pair.resources = group(GUARD, disk("lib"), disk("queue", "/var/spool/postfix"), CYRUS)
+    pair.alice.mount("/var/spool/postfix", "tmpfs")
+    fail_writes(monkeypatch, f"{pair.alice.root}/var/spool/postfix", errno.EROFS)
+    assert not pair.texts()
+
+
+def test_write_test_leaves_nothing_behind(pair):
+    before, caller = sorted(pair.alice.root.rglob("*")), os.geteuid()
+    assert writing.collect(pair.alice.machine, pair.cib) == {}
+    assert (sorted(pair.alice.root.rglob("*")), os.geteuid()) == (before, caller)
+
+
+def test_timer_asks_the_standby_and_a_switchover_waits_for_the_remedy():
+    pair = serving_pair()
+    digest = hashlib.sha256(b"5 anna\n").hexdigest()[:16]
+    table = standby_files.UsedFile("postfix.service", False, digest)
+    pair.alice.facts = {"used": standby_files.UsedFacts({"/opt/conf/users": table})}
+    pair.bob.facts = {"used": standby_files.UsedFacts()}
+    assert pair.run("watch", on="alice").code == 0
+    takeover = json.loads(pair.run("status --json").out)["takeover"]["text"]
+    assert takeover.startswith("in doubt: bob lacks /opt/conf/users")
+    assert "--ignore path-missing" in " ".join(pair.run("switchover --dry-run").err.split())
+    pair.bob.write("/opt/conf/users", "anna\n")
+    assert pair.run("switchover --dry-run").code == 0
