@@ -136,9 +136,17 @@ def wait_for_green_status(site):
 
 @pytest.fixture
 def bluemind_site(site):
+    """Yield BlueMind's cluster with paired nodes, so that `mailha check` can ask the standby."""
     if site.name != "bluemind":
         pytest.skip("one example is enough")
-    return site
+    lab = site.lab
+    offers = {node: sh(lab, node, "mailha sync pair --offer") for node in site.cluster.nodes}
+    for node, offer in offers.items():
+        accept = f"cat >/root/offer; mailha sync pair {node} --accept /root/offer"
+        lab.execute(other(lab, node), ["sh", "-ec", accept], input=offer, timeout=60)
+    yield site
+    for node in offers:
+        sh(lab, other(lab, node), f"mailha sync pair {node} --remove")
 
 
 def test_standby_with_a_full_run_and_a_lost_library_is_in_doubt(bluemind_site):

@@ -306,6 +306,13 @@ def test_older_standby_is_not_asked(pair, monkeypatch):
     assert pair.texts() == ["postfix.service writes to /srv/state on bob's own disk"]
 
 
+def test_data_on_the_own_disk_need_no_login_on_the_standby(pair):
+    pair.bob.start("postfix", writes=["/srv/state"])
+    state = situation(MAIL, bob=rules.collect(pair.bob.machine, pair.cib, "bob", ROWS))
+    del state.facts["alice"]
+    assert [finding.check for finding in rules.apply(state, ROWS)] == ["site-data"]
+
+
 def test_missing_reply_is_unknown(pair, monkeypatch):
     def fail(*arguments):
         raise ChildFailed("ssh has failed", command=["ssh"])

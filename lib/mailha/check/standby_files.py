@@ -292,14 +292,14 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the files that would be missing or different after a failover."""
     if situation.service is None or situation.service.is_changing(situation.status):
         return
-    for active, node in itertools.permutations(situation.facts, 2):
-        facts = situation.facts[active]
-        if facts.used and active in situation.active_nodes:
-            replies = (one for one in situation.replies if (one.active, one.node) == (active, node))
-            reply = next(replies, Reply())
-            files = _without_reported(facts, facts.used.files)
-            yield from _local_data(files, reply, active)
-            if not _is_updating(facts, situation.facts[node]):
+    for active, facts in situation.facts.items():
+        if facts.used is None or active not in situation.active_nodes:
+            continue
+        files = _without_reported(facts, facts.used.files)
+        replies = [reply for reply in situation.replies if reply.active == active]
+        yield from _local_data(files, replies or [Reply()], active)
+        for reply in replies:
+            if not _is_updating(facts, situation.facts[reply.node]):
                 yield from _lacking(situation.cib, files, facts.used.packages, reply)
 
 
@@ -319,11 +319,11 @@ def _is_updating(active: Facts, standby: Facts) -> bool:
     )
 
 
-def _local_data(files: dict[str, UsedFile], reply: Reply, active: str) -> Iterator[Finding]:
+def _local_data(files: dict[str, UsedFile], replies: list[Reply], active: str) -> Iterator[Finding]:
     """Yield the files that the site writes. Without a reply, they cannot count as the same."""
     by_user: dict[str, list[str]] = {}
     for path, file in sorted(files.items()):
-        if file.is_written and reply.states.get(path) != file.state:
+        if file.is_written and any(reply.states.get(path) != file.state for reply in replies):
             by_user.setdefault(file.user, []).append(path)
     for user, paths in by_user.items():
         yield Finding(
