@@ -45,7 +45,7 @@ from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.products import start_needs
 
-for error in start_needs.find_missing(Machine(), Unit("exim4.service", "", "", ""), 60):
+for error in start_needs.find_missing(Machine(), "exim4", Unit("exim4.service", "", "", ""), 60):
     print(error.reason)
 """
 

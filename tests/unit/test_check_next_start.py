@@ -10,10 +10,13 @@ from cli_machine import configuration
 from fake_machine import FakeMachine, FakeUnit, Program
 from fake_pair import serving_pair
 
+from mailha.agent import loading
 from mailha.check import next_start
 from mailha.check.next_start import StartProblem
 from mailha.cluster import cib
+from mailha.common import errors
 from mailha.products.config_tests import TESTS
+from mailha.services import records
 
 ERRORS = {
     "opendkim": (
@@ -56,10 +59,12 @@ ERRORS = {
 BROKEN = {"next_start": [StartProblem("OpenDKIM", "/etc/opendkim.conf is wrong", "fix it", True)]}
 
 
-def machine_with_broken(name="opendkim", **properties):
-    machine, unit = FakeMachine(), f"{name}.service"
-    machine.systemd.add(unit, FakeUnit(active="active", properties=properties))
-    machine.children.answer(TESTS[unit].command.split(), code=1, stderr=ERRORS[name][0].encode())
+def machine_with_broken(name="opendkim", unit="", **properties):
+    machine, program = FakeMachine(), {"mariadb": "mariadbd", "amavis": "amavisd"}.get(name, name)
+    properties.setdefault("commands", [[program]])
+    machine.systemd.add(f"{unit or name}.service", FakeUnit(active="active", properties=properties))
+    [test] = [test for test in TESTS if test.program == program]
+    machine.children.answer(test.command.split(), code=1, stderr=ERRORS[name][0].encode())
     return machine
 
 
@@ -73,6 +78,98 @@ def test_error_is_reported_with_its_place_and_without_its_text(name):
     [problem] = collect(machine_with_broken(name), name)
     assert problem.is_certain
     assert problem.reason == f"its configuration has an error ({ERRORS[name][1]})"
+
+
+@pytest.mark.parametrize(
+    "name, start, daemon",
+    [
+        ("nginx", ["nginx", "-g", "daemon on;"], ""),
+        ("nginx", ["/opt/start-web"], "/usr/sbin/nginx"),
+        ("exim4", ["/etc/init.d/exim4", "start"], ""),
+        ("postfix", ["/usr/sbin/postmulti", "-i", "-", "-p", "start"], ""),
+        ("postfix", ["/opt/start-mta"], "/usr/lib/postfix/sbin/master"),
+        ("mariadb", ["/bin/sh", "-c", "set", "-f;", "exec", "/usr/sbin/mariadbd", "$OPTS"], ""),
+    ],
+)
+def test_program_chooses_the_test_whatever_the_unit_is_called(name, start, daemon):
+    machine = machine_with_broken(name, "bm-other", commands=[start], control_group="/other")
+    if daemon:
+        machine.processes.run(Program(daemon), cgroup="/other")
+    [problem] = collect(machine, "bm-other")
+    assert problem.is_certain and ERRORS[name][1] in problem.reason
+
+
+@pytest.mark.parametrize("daemon", ["/usr/sbin/cron", "/usr/lib/cyrus/bin/master"])
+def test_neither_the_name_of_a_unit_nor_a_later_process_chooses_a_test(daemon):
+    machine = machine_with_broken("nginx", commands=[[daemon]], control_group="/other")
+    for program in (daemon, "/usr/sbin/nginx"):
+        machine.processes.run(Program(program), cgroup="/other")
+    assert not collect(machine, "nginx") and not machine.children.ran
+
+
+@pytest.mark.parametrize(
+    "daemon, title",
+    [("/opt/web/nginx", "nginx"), ("/usr/sbin/nginx", "nginx: master process nginx -c /opt/a")],
+)
+def test_error_of_another_nginx_is_not_certain(daemon, title):
+    machine = machine_with_broken("nginx", commands=[["/opt/start-web"]], control_group="/web")
+    machine.processes.run(Program(daemon, arguments=[title]), cgroup="/web")
+    assert not collect(machine, "nginx")[0].is_certain
+
+
+def machine_with_postgresql(uid):
+    machine, server = FakeMachine(), "/usr/lib/postgresql/15/bin/postgres"
+    properties = {"commands": [["/usr/bin/pg_ctlcluster", "15-main"]], "control_group": "/pg"}
+    machine.systemd.add("postgresql@15.service", FakeUnit(active="active", properties=properties))
+    arguments = [server, "-D", "/data", "-c", "config_file=/etc/pg/a.conf", "-c", "port=1"]
+    pid = machine.processes.run(Program(server, arguments=arguments), cgroup="/pg").pid
+    machine.files.put(f"/proc/{pid}/status", f"Uid:\t{uid}\t{uid}\nGid:\t7\t7\n".encode())
+    error = (
+        b'LOG:  syntax error in file "/etc/pg/a.conf" line 1, near token "secret"\n'
+        b'FATAL:  configuration file "/etc/pg/a.conf" contains errors\n'
+    )
+    machine.children.answer(["setpriv"], code=1, stderr=error)
+    return machine
+
+
+def test_postgresql_is_tested_with_the_files_and_the_ids_of_its_process():
+    machine = machine_with_postgresql(105)
+    [problem] = collect(machine, "postgresql@15")
+    assert problem.is_certain and problem.reason.endswith("(/etc/pg/a.conf, line 1)")
+    assert " ".join(machine.children.ran[-1].argv) == (
+        "setpriv --reuid=105 --regid=7 --init-groups /usr/lib/postgresql/15/bin/postgres -C port "
+        "-D /data -c config_file=/etc/pg/a.conf"
+    )
+
+
+def test_program_of_a_process_is_never_run_as_root():
+    machine = machine_with_postgresql(0)
+    assert not collect(machine, "postgresql@15")[0].is_certain and not machine.children.ran
+
+
+def test_each_agent_is_asked_on_the_node_of_its_mail_server(monkeypatch):
+    def refuse(call, machine):
+        yield errors.NotAllowedHere(f"{call.resource} refuses")
+
+    declaration = loading.declaration
+    monkeypatch.setattr(
+        loading, "declaration", lambda name: declaration(name)._replace(findings=refuse)
+    )
+    groups = ""
+    for group in ("here", "there"):
+        groups += f'<group id="{group}">'
+        for name in ("fencing-guard", "site-mounts", "cyrus-storage", "cyrus"):
+            agent = f'class="ocf" provider="mailha" type="{name}"'
+            groups += f'<primitive id="{group}-{name}" {agent}/>'
+        groups += "</group>"
+    machine = FakeMachine()
+    machine.files.put(records.path_of("here-cyrus"), b"")
+    problems = next_start.collect(machine, cib.parse(configuration(groups)), [])
+    assert {problem.title: problem.reason for problem in problems} == {
+        "'here-cyrus-storage'": "here-cyrus-storage refuses",
+        "'here-site-mounts'": "here-site-mounts refuses",
+        "Cyrus": "here-cyrus refuses",
+    }
 
 
 def test_stopped_service_and_service_outside_the_cluster_are_not_tested():

@@ -59,7 +59,6 @@ def test_program_that_is_killed_gives_no_answer(machine, monkeypatch, program):
 def test_mariadb_that_cannot_test_its_settings_has_not_passed(machine, monkeypatch):
     site = contents.Contents(units=[contents.SiteUnit("mariadb.service", "services", True)])
     monkeypatch.setattr(contents, "read", lambda machine: site)
-    monkeypatch.setattr(release_checks.config_tests, "TESTS", {"mariadb.service": None})
     monkeypatch.setattr(machine.systemd, "units", lambda names: {})
     machine.children.answer(["runuser"], code=127)
     faults, untested = release_checks.test_syntax(machine)

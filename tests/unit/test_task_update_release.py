@@ -235,7 +235,9 @@ def test_user_added_during_the_upgrade_is_not_lost():
 def test_syntax_error_stops_the_switchover_unless_the_file_is_on_the_mail_disk(file, code):
     pair = half_upgraded()
     listed = contents.parse(pair.bob.read(contents.FILE))
-    nginx = contents.SiteUnit(pair.bob.add_unit("nginx.service").name, contents.SERVICES)
+    unit = pair.bob.add_unit("web.service")
+    unit.properties["commands"] = [["nginx"]]
+    nginx = contents.SiteUnit(unit.name, contents.SERVICES)
     pair.bob.write(contents.FILE, listed._replace(units=[*listed.units, nginx]).to_json())
     pair.bob.children.answer(["nginx"], code=1, stderr=f"[emerg] in {file}".encode())
     assert file in run(pair, "bob", code, "update --release --dry-run")

@@ -11,8 +11,10 @@ import os
 from dataclasses import dataclass
 from typing import Callable, Iterable, Iterator, Mapping
 
+from mailha.agent import loading
 from mailha.agent.declaration import Agent
 from mailha.agent.next_start import raise_refusal
+from mailha.check import parameters
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.findings import catalog
@@ -23,6 +25,7 @@ from mailha.products import config_tests, start_needs
 from mailha.products.catalog import of_resource
 from mailha.products.product import validation_call
 from mailha.services import contents, records, updating
+from mailha.site import service
 from mailha.site.model import SYNC
 
 TIMEOUT = 8.0
@@ -57,10 +60,19 @@ def collect(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> list[St
 
 
 def _validations(machine: Machine, cib: Cib) -> Iterator[tuple[str, Callable[[float], None]]]:
-    for resource in all_resources(cib):
+    """Yield the validation of each of mailha's resources that runs here."""
+    with_mail_server: set[str] = set()
+    for mail in service.find_all(cib):
+        if records.is_active(machine, mail.server):
+            with_mail_server.update(member.identifier for member in mail.members)
+    for resource in filter(parameters.is_checked, all_resources(cib)):
         name, product = resource.identifier, of_resource(resource)
-        if product and resource.agent == product.type and records.is_active(machine, name):
-            yield product.name, functools.partial(_validate, machine, product.agent, resource)
+        is_here = records.is_active(machine, name) or name in with_mail_server
+        # mailha.check.fencing asks the guard's question, and knows what each answer means.
+        if is_here and resource.type != "fencing-guard":
+            agent = loading.declaration(resource.type)
+            title = product.name if product and product.type == resource.agent else f"'{name}'"
+            yield title, functools.partial(_validate, machine, agent, resource)
 
 
 def _validate(machine: Machine, agent: Agent, resource: Resource, timeout: float) -> None:
@@ -72,9 +84,9 @@ def _validate(machine: Machine, agent: Agent, resource: Resource, timeout: float
         raise_refusal(machine, functools.partial(agent.findings, call, machine), timeout)
 
 
-def _test_needs(machine: Machine, unit: Unit, timeout: float) -> None:
+def _test_needs(machine: Machine, program: str, unit: Unit, timeout: float) -> None:
     """Look for what a start needs. Raises the same errors as config_tests.run()."""
-    findings = functools.partial(start_needs.find_missing, machine, unit, 20 * TIMEOUT)
+    findings = functools.partial(start_needs.find_missing, machine, program, unit, 20 * TIMEOUT)
     raise_refusal(machine, findings, timeout)
 
 
@@ -99,17 +111,18 @@ def _config_tests(
             names.update(unit.name for unit in contents.read(machine).units)
         elif resource.standard in ("systemd", "service", "lsb") and not resource.is_cloned:
             names.add(resource.type.removesuffix(".service") + ".service")
-    known = [name for name in config_tests.TESTS if name in names]
-    others = sorted(name for name in names.difference(known) if _is_service(name))
-    for name, unit in machine.systemd.units([*known, *others]).items():
+    tests: list[tuple[config_tests.ConfigTest, Unit]] = []
+    for name, unit in machine.systemd.units(sorted(filter(_is_service, names))).items():
         if unit.name != name or unit.active != "active" or unit.is_wrapper:
             continue
-        title = config_tests.TESTS[name].title if name in known else name
-        yield title, functools.partial(_test_program, machine, unit)
-        if name in start_needs.READERS:
-            yield title, functools.partial(_test_needs, machine, unit)
-        if name in known:
-            yield title, functools.partial(config_tests.run, machine, unit)
+        test = config_tests.find(machine, unit)
+        yield test.title if test else name, functools.partial(_test_program, machine, unit)
+        if test:
+            tests.append((test, unit))
+    for test, unit in sorted(tests, key=lambda pair: config_tests.TESTS.index(pair[0])):
+        if test.program in start_needs.READERS:
+            yield test.title, functools.partial(_test_needs, machine, test.program, unit)
+        yield test.title, functools.partial(config_tests.run, machine, test, unit)
 
 
 def _is_service(name: str) -> bool:

@@ -8,6 +8,7 @@ server does not notice it. The next start then fails on both nodes.
 from __future__ import annotations
 
 import contextlib
+import functools
 import grp
 import os
 import pwd
@@ -76,8 +77,7 @@ def _of_dovecot(machine: Machine, unit: Unit, timeout: float) -> Iterator[StartN
     yield needs
 
 
-def _of_exim(machine: Machine, unit: Unit, timeout: float) -> Iterator[StartNeeds]:
-    program = unit.name.removesuffix(".service")
+def _of_exim(program: str, machine: Machine, unit: Unit, timeout: float) -> Iterator[StartNeeds]:
     if any("-oX" in process.arguments for process in machine.processes.find_named([program])):
         return  # this option replaces the configured listeners
 
@@ -97,20 +97,21 @@ def _of_exim(machine: Machine, unit: Unit, timeout: float) -> Iterator[StartNeed
 
 
 READERS: dict[str, Callable[[Machine, Unit, float], Iterator[StartNeeds]]] = {
-    "postfix.service": _of_postfix,
-    "postfix@-.service": _of_postfix,
-    "dovecot.service": _of_dovecot,
-    "exim4.service": _of_exim,
-    "exim.service": _of_exim,
+    "postfix": _of_postfix,
+    "dovecot": _of_dovecot,
+    "exim4": functools.partial(_of_exim, "exim4"),
+    "exim": functools.partial(_of_exim, "exim"),
 }
-"""By unit. The agents for Cyrus and Kopano validate the same things."""
+"""By program. The agents for Cyrus and Kopano validate the same things."""
 
 _OWN_FILE_SYSTEM = re.compile(rb"(?m)^\s*(Root(Directory|Image)|Bind\w*Paths|\w+Images)=")
 
 
-def find_missing(machine: Machine, unit: Unit, timeout: float) -> Iterator[errors.NotAllowedHere]:
+def find_missing(
+    machine: Machine, program: str, unit: Unit, timeout: float
+) -> Iterator[errors.NotAllowedHere]:
     """Yield why a running server in READERS would not start again. Raises errors.MailhaError."""
-    for needs in READERS[unit.name](machine, unit, timeout):
+    for needs in READERS[program](machine, unit, timeout):
         remedy = f"correct {needs.source}"
         for host, port in dict.fromkeys(needs.listeners):
             if problem := _listener_problem(machine, needs.daemon, host, port, timeout):

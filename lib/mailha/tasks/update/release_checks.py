@@ -61,11 +61,14 @@ def packages_on_mail_disk(machine: Machine) -> list[str]:
 def test_syntax(machine: Machine) -> tuple[list[str], list[str]]:
     """Return the errors in the configuration of the site, and what could not be tested."""
     listed, faults, unknown = contents.read(machine), {}, {}
-    names = [unit.name for unit in listed.units if unit.name in config_tests.TESTS]
-    for name, unit in machine.systemd.units(names).items():
-        title = config_tests.TESTS[name].title
+    names = [unit.name for unit in listed.units if re.fullmatch(r".*[^@]\.service", unit.name)]
+    for unit in machine.systemd.units(names).values():
+        test = config_tests.find(machine, unit)
+        if test is None:
+            continue
+        title = test.title
         try:
-            config_tests.run(machine, unit, units.TIMEOUT)
+            config_tests.run(machine, test, unit, units.TIMEOUT)
         except errors.MailhaError as error:
             needs_disk = any(f"{directory}/" in error.reason for directory in listed.mounts)
             if isinstance(error, errors.NotAllowedHere) and not needs_disk:
