@@ -96,6 +96,8 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
         terminal.say(f"{peer['node']}: {state}")
         for problem in problems[:MAX_PATHS_SHOWN]:
             terminal.say(f"{printable(problem['path'])}: {problem['reason']}", indent=4)
+        for path in [*peer.get("missing", ()), *peer.get("unequal", ())][:MAX_PATHS_SHOWN]:
+            terminal.say(f"{printable(path)}: not sent; see 'mailha sync status'", indent=4)
         # A peer with newer files lacks nothing, and a switchover to it is the remedy.
         is_missing = any(problem.get("code") != NEWER for problem in problems)
         if is_missing or peer["unsent"] or peer["reason"]:

@@ -20,7 +20,7 @@ from mailha.cluster import update_labels
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import peers
+from mailha.sync import needed, peers
 from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
 from mailha.sync.kept import (CONFLICT, DESCRIPTIONS, NEEDS_REVIEW, REVIEW_COMMAND, format_time,
                               review_advice)
@@ -142,8 +142,10 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], limit: i
                      sorted(peer.get("hooks", {}).items()), limit)
         _print_paths(terminal,
                      f"used by the configuration, but not sent and missing on {peer['node']}",
-                     [(path, "copy it, or add it to 'include'")
-                      for path in peer.get("missing", ())], limit)
+                     [(path, needed.IF_MISSING) for path in peer.get("missing", ())], limit)
+        _print_paths(terminal,
+                     f"used by the configuration, but not sent and different on {peer['node']}",
+                     [(path, needed.REMEDY) for path in peer.get("unequal", ())], limit)
         if peer.get("crowded"):
             terminal.warn(f"{peer['node']}: {peer['crowded']}")
         if peer["conflicts"] or peer["set_aside"]:

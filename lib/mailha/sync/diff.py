@@ -15,11 +15,11 @@ from mailha.agent.values import Paths, Words
 from mailha.cluster import cib
 from mailha.common.errors import printable
 from mailha.node.machine import Machine
-from mailha.sync import cluster, node_identity, own_files, peers, restoring
+from mailha.sync import cluster, needed, node_identity, own_files, peers, restoring
 from mailha.sync.comparing import DIFFERS, FOREIGN, NEWER, ONLY_HERE, ONLY_THERE, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest
-from mailha.sync.scanning import DIRECTORY, FILE, Scanner, SyncEntry
-from mailha.sync.selection import select
+from mailha.sync.scanning import DIRECTORY, EVERYTHING, FILE, Scanner, SyncEntry
+from mailha.sync.selection import NOT_SELECTED, select
 from mailha.sync.settings import SyncPlaces, SyncSettings
 
 LARGEST_TEXT = 1 << 20
@@ -54,8 +54,16 @@ class SyncDiff:
         request = SyncRequest(self._settings.resource, self._settings.node, self._selection,
                               whole=frozenset([self.path]))
         request.set_entries(self.scan)
+        is_preview = not self._settings.generation
+        if self.path == EVERYTHING and not is_preview:
+            request.needed = sorted(needed.find(self._machine, self._selection, self.scan))
         link = PeerLink(self._machine, peers.find(self._machine, node))
-        return list(link.compare(request, restoring.REPLY_TIMEOUT)["differing"])
+        answer = link.compare(request, restoring.REPLY_TIMEOUT)
+        differences = list(answer["differing"])
+        for path in needed.unequal(self._machine, request, answer["digests"]):
+            reason = f"{DIFFERS}, and is not sent: {NOT_SELECTED}; {needed.REMEDY}"
+            differences.append({"path": path, "why": DIFFERS, "known": WITHHELD, "reason": reason})
+        return differences
 
     def why_not_sent(self) -> str:
         """Return why the path is not sent, or "" if it is."""

@@ -47,10 +47,12 @@ UPGRADE_REMEDY = "upgrade mailha on the node with the older release"
 Members = Mapping[str, Any]
 """The members of a reply, each with its type. [T] is a list of T."""
 
-COMPARED: Members = {"differing": [{"path": str, "why": str, "known": str}]}
+COMPARED: Members = {"differing": [{"path": str, "why": str, "known": str}],
+                     "digests": [{"path": str, "digest": str}]}
 """The reply to a read-only comparison.
 
 why: how the path differs. known: the state of the receiver's file. See mailha.sync.comparing.
+digests: those of the files in the request's "needed"; see mailha.sync.needed.
 """
 APPLIED: Members = {**COMPARED, "session": int, "wanted": [str], "due": [str], "skipped": [str],
                     "problems": [{"path": str, "code": str, "reason": str}]}
@@ -81,7 +83,7 @@ UNSENT_REQUEST: Members = {"node": str, "peer": str, "generation": int, "session
 _REFUSED: Members = {"refused": str, "reason": str, "remedy": str}
 _ERROR: Members = {"error": str, "remedy": str}
 
-OPTIONAL_LISTS = ("skipped", "waiting")
+OPTIONAL_LISTS = ("digests", "skipped", "waiting")
 """List members that earlier releases do not send. A missing list is treated as empty."""
 
 

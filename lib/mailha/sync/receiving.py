@@ -27,7 +27,8 @@ from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import accounts, catching_up, freshness, outdated, pause, protocol, snapshots, ssh
+from mailha.sync import (accounts, catching_up, freshness, needed, outdated, pause, protocol,
+                         snapshots, ssh)
 from mailha.sync.comparing import AGREED, NEWER, NEWER_REASON, TreeComparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import ACCOUNTS, Hooks, run_pending
@@ -185,7 +186,7 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
         # A read-only comparison stores nothing, because the resource may never be created.
         comparison = TreeComparison(machine, request, SyncState(machine, places),
                                     Manifest(machine, places))
-        return {"differing": comparison.differences()}
+        return {"differing": comparison.differences(), **_digests(machine, request)}
     _admit(machine, places, request)
     with locked(machine, places):
         state = SyncState(machine, places)
@@ -229,7 +230,13 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
                 waiting=sorted({copy.path for copy in unreviewed})[:MAX_LISTED_PATHS],
                 crowded=kept.expire(copies), missing=[
                     path for path in request.needed if not os.path.lexists(machine.root + path)])
-    return answer
+    return {**answer, **_digests(machine, request)}
+
+
+def _digests(machine: Machine, request: SyncRequest) -> dict[str, Any]:
+    """Return the member "digests" of a reply, unless it is empty."""
+    digests = needed.describe(machine, request.selection, request.needed)
+    return {"digests": digests} if digests else {}
 
 
 def _classify_accounts(machine: Machine, request: SyncRequest, comparison: TreeComparison,

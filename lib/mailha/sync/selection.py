@@ -17,7 +17,7 @@ place of a product's profile. It names everything that moves with the mail.
 A file in /etc that the configuration refers to (an included file, a certificate, a key, a map) is
 also replicated, if the rules allow it. No profile can list these files in advance, and without them
 the service will not start on the other node. A referenced file outside /etc may be a program, so it
-is not copied; it is merely reported if it is missing on the other node.
+is not copied; mailha.sync.needed compares it with that on the other node.
 """
 
 from __future__ import annotations
@@ -207,6 +207,11 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
     # list, which must still apply here.
     referenced = [path for path in references
                   if follows_reference(machine, path) and base.why_not(path)]
+    # A lookup table follows its source, which `include` may name outside /etc.
+    for path in references:
+        if not path.startswith(ETC_PREFIX) and not base.why_not(path):
+            tables = [path + suffix for suffix in _table_suffixes(product)]
+            referenced += [table for table in tables if os.path.isfile(machine.root + table)]
     return Selection([*directories, *referenced], files, settings.exclude, never, references,
                      packages=product.packages if product else ())
 
@@ -335,12 +340,12 @@ def find_references(machine: Machine, product: ConfigurationProfile) -> dict[str
     The search starts from the product's referrers, which have "" as the referring file.
     """
     root, patterns = machine.root, product.referrers
-    suffixes = [suffix for builder in product.tables for suffix in builder.suffixes]
+    suffixes = _table_suffixes(product)
     initial = [path[len(root):] for pattern in patterns for path in glob.glob(root + pattern)]
     queue = sorted({candidate for path in initial for candidate in (path, _target(root, path))
                     if os.path.exists(root + candidate)})
     references = dict.fromkeys(queue, "")
-    disks = {os.stat(root + disk).st_dev for disk in _SYSTEM_MOUNTS if os.path.isdir(root + disk)}
+    disks = _system_disks(root)
     while queue and len(references) < MAX_REFERENCES:
         file = queue.pop()
         try:
@@ -355,6 +360,28 @@ def find_references(machine: Machine, product: ConfigurationProfile) -> dict[str
                     if follows_reference(machine, candidate):
                         queue.append(candidate)
     return references
+
+
+def outside_targets(machine: Machine, links: Iterable[str]) -> dict[str, str]:
+    """Map each file outside /etc that one of the links leads to, on a system disk, to that link."""
+    disks, targets = _system_disks(machine.root), {}
+    for link in links:
+        target = _target(machine.root, link)
+        if not target.startswith(ETC_PREFIX) \
+                and _is_needed_on_every_node(machine.root, target, disks):
+            targets[target] = link
+    return targets
+
+
+def _table_suffixes(product: ConfigurationProfile | None) -> list[str]:
+    suffixes: list[str] = []
+    for builder in product.tables if product else ():
+        suffixes += builder.suffixes
+    return suffixes
+
+
+def _system_disks(root: str) -> set[int]:
+    return {os.stat(root + disk).st_dev for disk in _SYSTEM_MOUNTS if os.path.isdir(root + disk)}
 
 
 def follows_reference(machine: Machine, path: str) -> bool:

@@ -10,8 +10,8 @@ from typing import Callable, Collection, Iterable
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.sync import (accounts, freshness, node_identity, outdated, own_files, pause, selection,
-                         settings, snapshots, withheld)
+from mailha.sync import (accounts, freshness, needed, node_identity, outdated, own_files, pause,
+                         selection, settings, snapshots, withheld)
 from mailha.sync.exporting import AccountExporter
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.inotify import DirectoryWatcher
@@ -34,6 +34,7 @@ class SyncSource:
     selection: the replicated paths.
     withheld: the paths that identify this node, each with the reason.
     not_sent: the referenced files that are not sent, each with the reason.
+    used_by: for each of those, the file or link that leads to it.
     files: the number of replicated paths.
     due: the hooks (commands such as postmap) that have yet to run for changes that this node
         received as the standby.
@@ -49,6 +50,7 @@ class SyncSource:
         self.since = time.time()
         self.withheld: dict[str, str] = {}
         self.not_sent: dict[str, str] = {}
+        self.used_by: dict[str, str] = {}
         self.files = 0
         self._record_error = ""
         with locked(machine, self.places):
@@ -155,9 +157,9 @@ class SyncSource:
         request.set_entries(scan)
         if EVERYTHING in whole:
             self.withheld, self.files = scan.withheld, len(scan.entries)
-            reasons = ((path, self.withheld.get(path) or selected.why_not(path))
-                       for path in selected.references)
-            self.not_sent = {path: reason for path, reason in reasons if reason}
+            used_by = needed.find(self.machine, selected, scan)
+            self.used_by = used_by
+            self.not_sent = {path: needed.why_not_sent(selected, scan, path) for path in used_by}
             request.needed = sorted(self.not_sent)
             if self._revision is None and len(self.listeners) == 1:
                 with suppress(errors.Failed):   # agree() reports the error
