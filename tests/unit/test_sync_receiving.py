@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from fake_machine import FakeMachine
 import this_host
 from sync_node import RESOURCE, SyncNode, replicate
 
@@ -364,6 +365,24 @@ def test_symlink_as_parent_directory_is_not_followed(pair: Pair) -> None:
     pair.alice.write("/etc/d/passwd", "2")
     assert pair.send() == {} and pair.bob.read("/etc/d/passwd") == "2"
     assert pair.bob.read("/srv/precious/passwd") == "mail"
+
+
+@pytest.mark.parametrize("path, program", [
+    ("/etc/locale.gen", "locale-gen"), ("/etc/ld.so.conf.d/filter.conf", "ldconfig"),
+    ("/etc/tmpfiles.d/filter.conf", "systemd-tmpfiles")])
+def test_system_builds_from_a_file_that_arrives(pair: Pair, path: str, program: str) -> None:
+    def run_hooks() -> dict[str, str]:
+        return run_pending(pair.bob.machine, RESOURCE, Selection(["/etc"]), [], sysctl=False)
+
+    pair.alice.write(path, "1")
+    assert pair.send() == {}
+    children = FakeMachine().children
+    pair.bob.machine.children = children        # type: ignore[assignment]
+    children.answer([program], code=1)
+    assert program in "".join(run_hooks().values())
+    children.answer([program])
+    assert run_hooks() == run_hooks() == {}
+    assert [ran.argv[0] for ran in children.ran] == [program, program]
 
 
 def test_file_built_by_a_hook_is_not_a_conflict(

@@ -31,7 +31,7 @@ from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
 from mailha.steps import host_names, named_paths, skeleton
 from mailha.steps.state import Uncommitted
-from mailha.sync import accounts, hooks, node_identity, own_files, safe_paths, selection
+from mailha.sync import accounts, building, hooks, node_identity, own_files, safe_paths, selection
 from mailha.sync.scanning import FILE, Scan, Scanner
 
 OVERWRITTEN = "/var/lib/mailha/before-setup"
@@ -307,13 +307,17 @@ def activate(machine: Machine) -> None:
 
     guards.repair_order(machine)  # a unit file may have arrived after its guard
     machine.systemd.reload(timeout=SCAN_TIMEOUT)
-    # These also fail because of files that have nothing to do with the site.
-    succeeds(["systemd-tmpfiles", "--create"])
-    succeeds(["ldconfig"])
+    _build(machine)
     if succeeds(["systemctl", "is-active", "--quiet", "apparmor"]):
         succeeds(["systemctl", "reload", "apparmor"])
     hooks.restart_syslog(machine, SCAN_TIMEOUT)
     machine.children.run(["sync"], timeout=SCAN_TIMEOUT)
+
+
+def _build(machine: Machine) -> None:
+    for name in building.BUILDS:
+        with suppress(ChildFailed):  # a file that has nothing to do with the site can cause this
+            building.run(machine, name, SCAN_TIMEOUT)
 
 
 def copy(pair: Pair, site: Contents) -> str:
@@ -358,6 +362,7 @@ def copy_from_backup(
     # A backup has no attributes for a parent directory such as /root.
     command = ["rsync", *options, *owners, "--no-implied-dirs", "--", f"{directory}/", "/"]
     node.run(command, stdin=paths, timeout=COPY_TIMEOUT)
+    _build(machine)  # a dump is loaded before activate(), and may need a locale
     return list(filter(None, paths.split("\0")))
 
 

@@ -17,7 +17,7 @@ from typing import Collection, Iterable, Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import contents, guards
-from mailha.sync import accounts
+from mailha.sync import accounts, building
 from mailha.sync.generation import locked
 from mailha.sync.manifest import Manifest
 from mailha.sync.profile import ReloadedService
@@ -84,6 +84,7 @@ class Hooks:
                 names.add(ACCOUNTS)
             else:
                 names.update(filter(None, (builder.hook_for(path) for builder in TABLE_BUILDERS)))
+            names.update(building.due(path))
             for name in self._services:
                 if path.startswith(SERVICES[name].paths):
                     names.add(RELOAD + name)
@@ -117,6 +118,8 @@ class Hooks:
             self._reload(ReloadedService(("apparmor.service",), ()))
         elif name == SYSLOG:
             restart_syslog(self._machine, max(0.1, self._time_left()))
+        elif name in building.BUILDS:
+            building.run(self._machine, name, max(0.1, self._time_left()))
         elif name == ACCOUNTS:
             warnings = accounts.merge(self._machine, contents.read(self._machine))
             if warnings:

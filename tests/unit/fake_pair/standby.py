@@ -108,6 +108,7 @@ def nothing(machine, **arguments):
 
 
 @program("ldconfig")
+@program("locale-gen", "--keep-existing")
 @program("sshd", "-T")
 @program("systemd-tmpfiles", "--create")
 @program("useradd", "--help")

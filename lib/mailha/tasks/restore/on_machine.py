@@ -232,8 +232,6 @@ class MachineRestore(Restore):
             node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
         with contextlib.suppress(errors.Failed):  # the load or the start reports such settings
             data_directory.pin(machine, [place.path for place in self.record.places])
-        if node.has_program("locale-gen"):  # a database may need one of the site's locales
-            node.attempt(["locale-gen"], timeout=configuration.SCAN_TIMEOUT)
         for name, rules in saved.facts.firewalls.items():
             if rules:
                 node.write(f"{DIRECTORY}/firewall-{name}", rules, 0o600)
