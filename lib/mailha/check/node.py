@@ -125,6 +125,7 @@ class Facts:
     lost_disks: for each DRBD resource that lacks a disk on this node.
     promotion: see mailha.check.drbd_promotion.
     hidden_mail: see mailha.check.hidden_mail.
+    linked_data: see mailha.check.linked_data.
     addresses: all addresses of the node.
     sources: the fixed addresses from which it reaches the Internet.
     neighbours: the services outside the cluster (see mailha.check.companions), None if unknown.
@@ -169,6 +170,7 @@ class Facts:
     lost_disks: dict[str, LostDisks] = field(default_factory=dict)
     promotion: PromotionFacts = field(default_factory=PromotionFacts)
     hidden_mail: list[str] = field(default_factory=list)
+    linked_data: dict[str, str] = field(default_factory=dict)
     addresses: list[str] = field(default_factory=list)
     sources: list[str] = field(default_factory=list)
     certificates: dict[str, float] = field(default_factory=dict)

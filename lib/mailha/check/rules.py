@@ -30,6 +30,7 @@ from mailha.check import (
     groups,
     hidden_mail,
     link_check,
+    linked_data,
     local_mail,
     logins,
     mailboxes,
@@ -250,6 +251,7 @@ TABLE = (
     Rule("disks", collecting.mail_disks, shared_disks.find_problems),
     Rule("promotion", _promotion, drbd_promotion.find_problems),
     Rule("hidden_mail", _of_cluster(hidden_mail.collect), hidden_mail.find_problems),
+    Rule("linked_data", _of_cluster(linked_data.collect), linked_data.find_problems),
     Rule("mailboxes", _mailboxes, mailboxes.find_problems),
 )
 
