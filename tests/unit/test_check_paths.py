@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from dataclasses import replace
 
@@ -65,6 +66,20 @@ def reported(alice, bob, **site):
 def configure(nodes, text, file=CONF):
     for server in nodes:
         server.put(file, text)
+
+
+@pytest.mark.parametrize("name", ["/root/users", "/etc/redis/users"])
+def test_named_file_with_another_content_is_reported_until_it_is_in_etc(nodes, name):
+    configure(nodes, f"maps = {name}")
+    for server in nodes:
+        server.put("/root/users", "anna")
+        os.symlink("/root/users", server.machine.root + "/etc/redis/users")
+    assert not reported(*nodes)
+    nodes[0].put("/root/users", "anna dora")
+    assert reported(*nodes) == [f"bob has another version of /root/users, which {CONF} names"]
+    configure(nodes, "anna dora", "/etc/users")
+    configure(nodes, "maps = /etc/users")
+    assert not reported(*nodes)
 
 
 @pytest.mark.parametrize(

@@ -34,6 +34,7 @@ from mailha.services.contents import Contents
 from mailha.site import places
 from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
 from mailha.site.places import is_within
+from mailha.sync import needed
 from mailha.sync.scanning import LARGEST_FILE
 from mailha.sync.selection import NOT_SELECTED, select_site
 
@@ -67,6 +68,7 @@ class PathFacts:
     changed: the digest of each changed file of the site's packages.
     empty: like needed, but an empty copy is enough.
     of_jobs: the files among those that only jobs read.
+    digests: those of the needed files that the administrator maintains.
     failed: see CreatedPaths; None if the node has not been asked to create paths lately.
     """
 
@@ -75,6 +77,7 @@ class PathFacts:
     changed: dict[str, str] = field(default_factory=dict)
     empty: dict[str, str] = field(default_factory=dict)
     of_jobs: list[str] = field(default_factory=list)
+    digests: dict[str, str] = field(default_factory=dict)
     failed: dict[str, str] | None = None
 
 
@@ -100,6 +103,12 @@ class PathSearch:
         self._search([file for file in files if file not in of_jobs], seen, facts)
         self._search(of_jobs, seen, facts)
         facts.of_jobs = [file.path for file in of_jobs]
+        for path in facts.needed:
+            # In /var, the site's data move with the mail. Each node generates the rest.
+            is_generated = path.startswith("/var/") or path in self._database.owners
+            is_link = self._machine.files.link(path)
+            if not (is_generated or is_link) and (digest := needed.digest(self._machine, path)):
+                facts.digests[path] = digest[:16]
         # A word with a single slash may be a part of a key or a password.
         facts.absent = sorted({path for path in facts.absent if path.count("/") > 1})
         record = documents.read(self._machine, RECORD, CreatedPaths)
@@ -191,8 +200,8 @@ def _is_written(path: str, status: os.stat_result, file: str) -> bool:
 
 def lacking(used: PathFacts, present: PathFacts) -> dict[str, str]:
     """Return the paths that the active node needs and the standby lacks, each with its file."""
-    needed = {**used.needed, **used.empty}
-    return {path: file for path, file in needed.items() if is_within(path, present.absent)}
+    named = {**used.needed, **used.empty}
+    return {path: file for path, file in named.items() if is_within(path, present.absent)}
 
 
 def find_problems(
@@ -223,8 +232,24 @@ def find_problems(
         text = printable(f"{standby} lacks {join_names(paths)}, which {file} names")
         why = "After a failover, the service or job that uses it may fail."
         yield Finding(kind, level, text, why, remedy, standby)
+    for path, digest in used.digests.items():
+        if present.digests.get(path, digest) != digest and not is_within(path, data):
+            yield _other_version(path, used, standby)
     changed = [path for path in uncopied if used.changed.get(path) != present.changed.get(path)]
     if changed:
         text = f"{standby} lacks the changes to the packaged {join_names(changed)}"
         why = "After a failover, a patch or a trusted certificate is missing."
         yield Finding(catalog.PATH_MISSING, WARNING, text, why, BY_SETUP, standby)
+
+
+def _other_version(path: str, used: PathFacts, standby: str) -> Finding:
+    file = used.needed[path]
+    is_of_job = file in used.of_jobs
+    return Finding(
+        catalog.MINOR_PATH_MISSING if is_of_job else catalog.PATH_MISSING,
+        NOTE if is_of_job else WARNING,
+        printable(f"{standby} has another version of {path}, which {file} names"),
+        "After a failover, the service or job that uses it may have old settings.",
+        "move the file to /etc or /usr/local, which config-sync copies, and name it there",
+        standby,
+    )
