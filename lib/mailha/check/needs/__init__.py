@@ -7,6 +7,7 @@ interfaces  the network interface of each floating address
 accounts    users and groups
 programs    units, and the programs that they start
 paths       the files and directories that the configuration names, and changed files of packages
+locales     the locales of settings and databases
 resolver    whether names resolve
 sudo        the sudo rules of the site's accounts
 

@@ -7,9 +7,11 @@ from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import TYPE_CHECKING, Collection, Iterable, Iterator, Mapping
 
-from mailha.check.needs import accounts, interfaces, paths, programs, resolver, sources, sudo
+from mailha.check.needs import (accounts, interfaces, locales, paths, programs, resolver, sources,
+                                sudo)
 from mailha.check.needs.accounts import AccountFacts
 from mailha.check.needs.interfaces import InterfaceFacts
+from mailha.check.needs.locales import LocaleFacts
 from mailha.check.needs.paths import PathFacts
 from mailha.check.needs.programs import ProgramFacts
 from mailha.check.needs.sudo import SudoAccount
@@ -39,6 +41,7 @@ class NeedsFacts:
     paths: PathFacts | None = None
     sudo_accounts: dict[str, SudoAccount] | None = None
     resolves: bool | None = None
+    locales: LocaleFacts | None = None
 
 
 def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[str]
@@ -56,7 +59,8 @@ def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[st
                  if resource.identifier in names and not resource.is_stopped]
     service = sources.read(machine, cib, resources, units, files)
     return NeedsFacts(interfaces.collect(machine, resources), accounts.collect(machine, service),
-                      programs.collect(machine, service), resolves=resolver.collect(machine))
+                      programs.collect(machine, service), resolves=resolver.collect(machine),
+                      locales=locales.collect(machine, service))
 
 
 def add_site(machine: Machine, cib: Cib, facts: NeedsFacts) -> None:
@@ -90,6 +94,8 @@ def compare(facts: Mapping[str, NeedsFacts], active_nodes: Collection[str],
             yield from accounts.find_problems(used.accounts, present.accounts, standby,
                                               compared_users)
             yield from programs.find_problems(used.programs, present.programs, active, standby)
+            if used.locales and present.locales:
+                yield from locales.find_problems(used.locales, present.locales, standby)
             if used.resolves and present.resolves is False:
                 yield resolver.finding(active, standby)
             if used.sudo_accounts is not None and present.sudo_accounts is not None:
