@@ -82,7 +82,7 @@ def test_each_remedy_ends_the_finding(tree):
 
 @pytest.mark.parametrize(
     "target",
-    "/disk/wal /etc/app /usr/share/app /opt/app /var/log/app /run/app /dev/shm/app /nas/wal".split(),
+    "/disk/wal /etc/app /usr/share/app /opt/app /var/log/app /run/app /dev/shm/a /nas/wal".split(),
 )
 def test_link_to_no_local_data_is_ordinary(tree, target):
     tree.directory(target)

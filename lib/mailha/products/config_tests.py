@@ -96,7 +96,7 @@ def _daemon(machine: Machine, unit: Unit) -> Process | None:
     """Return the oldest process of a unit. A later one may be a job, or a delivery."""
     processes = map(machine.processes.read, machine.cgroups.processes(unit.control_group))
     living = [process for process in processes if process and process.alive]
-    return min(living, key=lambda process: process.start_time, default=None)
+    return min(living, key=lambda process: process.start_time) if living else None
 
 
 def run(machine: Machine, test: ConfigTest, unit: Unit, timeout: float) -> None:
