@@ -552,8 +552,9 @@ def test_summary_does_not_capitalise_the_name_of_a_unit():
 
 def test_full_system_disk_is_named_at_once_in_the_disk_line(pair, monkeypatch):
     measure = space.measure
-    monkeypatch.setattr(space, "measure", lambda *arguments: [
-        *measure(*arguments), space.Space("/var/log", 1 << 30, 0, 100, 50, 100)])
+    monkeypatch.setattr(space, "measure", lambda machine, paths, timeout: [
+        space.Space("/var/log", 1 << 30, 0, 100, 50, 100)]
+        if "/var/log" in paths else measure(machine, paths, timeout))
     for minutes in (0, 12):
         pair.minutes(minutes)
         report = json.loads(pair.status("--json").out)

@@ -6,9 +6,11 @@ group, and lets the group start only if the other nodes can be fenced. "The witn
 device: corosync-qnetd on a third machine.
 
 cib           the configuration: nodes, resources, and the values that a setting can have
+durations     Pacemaker's durations, such as "2min"
 secrets       the values that `cibsecret` keeps outside the CIB
 status        the state of nodes and operations in a CIB
 constraints   which resources start after others, and which need the same node
+locations     the nodes on which a resource may not run
 quorum        the quorum settings in corosync.conf, and the current votes
 witness       the vote of the quorum device
 mail_pair     recognises a pair of nodes with a mail server
@@ -17,6 +19,7 @@ probes        that state after a cleanup, once Pacemaker has probed the resource
 update_labels how `mailha update` labels its temporary changes
 fence_agents  each fence agent's method, and whether its success proves that the node is off
 devices       which fencing device fences which node
+fence_race    whether two nodes would fence each other at the same time
 device_parameters  the values that Pacemaker passes to a fence agent
 power         calls a fence agent to read or to switch the power
 resuming      keeps fencing from resuming a suspended virtual machine

@@ -127,6 +127,7 @@ MIRROR_LOG_OVERRUN = Kind("mirror-journal", OWN, effects.FAILOVER_TO_NODE_AT_RIS
 MIRROR_SLOW_FENCING = Kind("mirror-slow-fencing", FENCING, effects.FAILOVER_AT_RISK)
 DISK_SPACE = Kind("disk-space", OWN, effects.NO_EFFECT)
 OWN_DISK_SPACE = Kind("own-disk-space", OWN, effects.NO_EFFECT)
+CANNOT_WRITE = Kind("cannot-write", OWN, effects.NODE_MAY_NOT_SERVE)
 
 # Addresses
 ADDRESS_TWICE = Kind("address-twice", OWN, effects.MAY_NOT_SERVE)
