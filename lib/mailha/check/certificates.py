@@ -61,7 +61,8 @@ def find_problems(certificates: Mapping[str, Mapping[str, float]], now: float) -
         yield Finding(catalog.CERTIFICATE_DIFFERS, NOTE,
                       f"the nodes have different certificates in {join_names(differing)}",
                       "After a failover, mail clients ask their users to trust the certificate.",
-                      "configure your own certificate on the active node; config-sync copies it")
+                      "configure your own certificate on the active node; config-sync copies it "
+                      "if the file itself is in /etc")
     reported = set()
     for node, expiries in certificates.items():
         for path, expiry in expiries.items():

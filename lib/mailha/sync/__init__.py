@@ -24,6 +24,7 @@ places                        the paths of a resource's state
 selection, profile, profiles  which paths are replicated
 node_identity, withheld       which files are node-specific
 own_files                     the files that a node's own configuration names
+needed                        the files that the configuration uses, but that are not sent
 inotify, scanning, digests    find and read the changed files
 sending, source, replica      the sender, its local files, and one thread for each peer
 link, ssh, protocol           the connection to a peer, which may run a different release

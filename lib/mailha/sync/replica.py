@@ -15,6 +15,7 @@ from typing import Any, Collection, Mapping
 
 from mailha.agent import internal_error
 from mailha.common import errors
+from mailha.sync import needed
 from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest, require_rsync
 from mailha.sync.peers import Peer
@@ -63,6 +64,7 @@ class Replica(threading.Thread):
     crowded: a warning about too many kept copies, or "".
     missing: files that the configuration refers to, but that are not sent and do not exist on the
         peer.
+    unequal: such files that the peer has with another content.
     verified: the Unix time when the nodes were last found to be identical.
     acknowledged: the monotonic time of the last acknowledgement.
     """
@@ -80,6 +82,7 @@ class Replica(threading.Thread):
         self.failed_hooks: dict[str, str] = {}
         self.crowded = ""
         self.missing: list[str] = []
+        self.unequal: list[str] = []
         self.verified = self.acknowledged = 0.0
         self._source = source
         self._link = PeerLink(source.machine, peer, source.places.resource)
@@ -267,14 +270,18 @@ class Replica(threading.Thread):
             self.conflicts, self.set_aside = answer["conflicts"], answer["unsent"]
             self.waiting = answer["waiting"]
             self.crowded, self.missing = answer["crowded"], answer["missing"]
+            self.unequal = needed.unequal(self._source.machine, request, answer["digests"])
             self.differing = [item for item in answer["differing"] if item["known"] == FOREIGN]
             self._compare_at = time.monotonic() + COMPARE_INTERVAL
-            if not self.problems and not self.differing:
+            if self._is_equal():
                 self.verified = time.time()
         with self._changed:
             self._in_flight = {}
             self.acknowledged = time.monotonic()
-            self._set_state(BEHIND if self.problems or self.differing else IN_STEP)
+            self._set_state(IN_STEP if self._is_equal() else BEHIND)
+
+    def _is_equal(self) -> bool:
+        return not (self.problems or self.differing or self.missing or self.unequal)
 
     def _undecided_problems(self, request: SyncRequest) -> dict[str, tuple[str, str]]:
         """Return the earlier problems that the reply to a request says nothing about."""

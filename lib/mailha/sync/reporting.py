@@ -14,6 +14,7 @@ from typing import Any, Iterable, Mapping
 
 import mailha
 from mailha.common import errors
+from mailha.sync import needed
 from mailha.sync.cluster import set_attributes
 from mailha.sync.comparing import NEWER, WITHHELD
 from mailha.sync.control import Handler
@@ -124,11 +125,15 @@ class SyncReport:
                             f"for {age:.0f} s")
         if replica.missing:
             path, *others = replica.missing
-            referrer = self._source.selection.references.get(path)
             messages.append(
-                f"{node} lacks {path}{f' (used by {referrer})' if referrer else ''}, which is not "
-                f"sent: {self._source.not_sent.get(path)}; copy it, or add it to 'include'"
+                f"{node} lacks {self._with_user(path)}, which is not sent: "
+                f"{self._source.not_sent.get(path)}; {needed.IF_MISSING}"
                 + (f"; {len(others)} more files are missing" if others else ""))
+        if replica.unequal:
+            path, *others = replica.unequal
+            messages.append(
+                f"{node} has another version of {self._with_user(path)}, which is not sent; "
+                f"{needed.REMEDY}" + (f"; {len(others)} more files differ" if others else ""))
         problems = {path: problem for path, problem in replica.problems.items()
                     if problem[0] != NEWER}
         for code, reason in list(problems.values())[:1]:
@@ -148,6 +153,10 @@ class SyncReport:
         if replica.set_aside:
             messages.append(OVERWRITTEN)
         return messages
+
+    def _with_user(self, path: str) -> str:
+        user = self._source.used_by.get(path)
+        return f"{path} (used by {user})" if user else path
 
     def _monitor(self, request: Mapping[str, Any]) -> str:
         """Report the result of the last comparison, in the plain text format of release 0.1.0.
@@ -227,7 +236,7 @@ def _status(replica: Replica) -> dict[str, Any]:
             "problems": [{"path": path, "code": code, "reason": reason}
                          for path, (code, reason) in replica.problems.items()],
             "hooks": dict(replica.failed_hooks), "crowded": replica.crowded,
-            "missing": replica.missing, "verified": replica.verified}
+            "missing": replica.missing, "unequal": replica.unequal, "verified": replica.verified}
 
 
 def _format_paths(paths: Iterable[str], limit: int = SHOWN) -> str:
