@@ -133,7 +133,7 @@ def test_mark_does_not_cover_a_snapshot(pair):
     assert pair.defers(pair.alice)
 
 
-def test_force_ends_the_deferral_for_a_lost_peer(pair, monkeypatch):
+def test_force_ends_the_deferral_for_a_lost_peer(pair, monkeypatch, as_root):
     assert pair.defers(pair.bob) and deferral.requesters(pair.bob.machine) == [RESOURCE]
     lost = {"node": "alice", "state": "unreachable", "reason": "no route", "remedy": ""}
     lost.update(problems=[], differing=[], unsent=0)

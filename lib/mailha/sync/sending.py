@@ -128,7 +128,7 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
                     stopping.stop()
             if _pairing_signature(source) != signature:
                 signature = _restart_peer_threads(source, report)
-            select.select([source, stopping.reader], [], [], poll_interval)
+            select.select([source.fileno(), stopping.reader], [], [], poll_interval)
             source.export_accounts()
             source.drain()
             poll_interval = POLL_INTERVAL
