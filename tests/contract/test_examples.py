@@ -699,3 +699,43 @@ def test_no_device_of_a_topology_runs_on_its_target(
         if kind == "stonith" and "pcmk_host_list" in parameters:
             assert plan.placed("start", name) != parameters["pcmk_host_list"]
     assert plan.fenced() == set()
+
+
+def ask_for_another_node(machine: Sandbox, cib: str, resource: str) -> str:
+    """Return the verdict that an agent on bob gets if this is the live CIB."""
+    clusterplan.write(machine, "/live.xml", cib)
+    program = f"""if True:
+        import sys; sys.path.insert(0, "/usr/lib/ocf/lib")
+        from mailha.cluster import last_node
+        from mailha.node.machine import Machine
+        last_node.QUERY = ("cat", "/live.xml")
+        print(*last_node.can_another_try(Machine(), "{resource}", "bob", 60), sep=": ")"""
+    return machine.run(["python3", "-c", program], timeout=2 * LIMIT, check=True).stdout.strip()
+
+
+@pytest.mark.parametrize("example, resource, event, verdict", [
+    ("cyrus-shared-storage", "cyrus_imapd", [], "yes: alice can try"),
+    ("cyrus-shared-storage", "postfix", [], "yes: alice can try"),
+    ("cyrus-shared-storage", "cyrus_imapd", ["--node-down", "alice"], "no"),
+    ("cyrus-shared-storage", "cyrus_imapd", ["--op-inject", "cyrus_lib_start_0@alice=5"], "no"),
+    ("cyrus-shared-storage", "cyrus_imapd", ["--op-inject", "postfix_start_0@alice=5"], "no"),
+    ("cyrus-shared-storage", "postfix", ["--op-inject", "cyrus_imapd_start_0@alice=5"], "no"),
+    ("replicated-cyrus", "cyrus_imapd", [], "yes: alice can try"),
+    ("replicated-cyrus", "postfix", [], "yes: alice can try"),
+    ("kopano-shared-storage", "mysqld", [], "yes: alice can try"),
+    ("kopano-shared-storage", "kopano_services", [], "yes: alice can try"),
+    ("kopano-shared-storage", "apache", [], "not placed")])
+def test_agent_learns_from_the_scheduler_whether_another_node_can_try(
+        machine: Sandbox, loaded: Examples, example: str, resource: str, event: List[str],
+        verdict: str) -> None:
+    cib = running(machine, loaded[example])
+    cib = clusterplan.plan(machine, cib, *event).after if event else cib
+    assert ask_for_another_node(machine, cib, resource).startswith(verdict)
+
+
+def test_node_with_an_outdated_drbd_copy_cannot_try(machine: Sandbox, loaded: Examples) -> None:
+    cib = running(machine, loaded["replicated-cyrus"])
+    without_score = re.sub(r'(id="alice-[^"]*" name="master-drbd_mail" value=)"10000"',
+                           r'\1"-INFINITY"', cib)
+    assert without_score != cib
+    assert ask_for_another_node(machine, without_score, "cyrus_imapd").startswith("no: ")

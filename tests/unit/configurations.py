@@ -10,6 +10,7 @@ from fake_machine import FakeMachine, Ran
 
 from mailha.cluster.cib import QUERY
 from mailha.cluster.devices import FENCER as FENCER_TOOL
+from mailha.cluster.last_node import SCHEDULER
 from mailha.cluster.pacemaker import MONITOR, OWN_NAME
 from mailha.node.commands import ChildFailed, ChildResult, ChildTimedOut
 
@@ -83,7 +84,7 @@ class Pacemaker:
         self.failed = {}
         self.failed_monitors = {}
         self.silent = set()
-        for tool in (QUERY[0], FENCER_TOOL, MONITOR[0], OWN_NAME[0]):
+        for tool in (QUERY[0], FENCER_TOOL, MONITOR[0], OWN_NAME[0], SCHEDULER[0]):
             machine.children.answer([tool], function=self._answer)
 
     def load(self, name: str) -> Pacemaker:
@@ -114,6 +115,8 @@ class Pacemaker:
             return ChildResult(0, self._devices(ran.argv[ran.argv.index("--list") + 1]))
         if tool == "crm_mon":
             return ChildResult(0, self._resources())
+        if tool == "crm_simulate":
+            return ChildResult(0, self._transition(ElementTree.fromstring(ran.stdin)))
         if tool == "crm_node":
             return ChildResult(0, b"alice\n")
         if "//node_state" in ran.argv:
@@ -121,6 +124,19 @@ class Pacemaker:
         if not self.configuration:
             raise ChildFailed("cibadmin exited with code 102", command=ran.argv, exit_code=102)
         return ChildResult(0, self.configuration)
+
+    def _transition(self, draft: ElementTree.Element) -> bytes:
+        """Start a resource that has just been banned on another node that is online."""
+        bans = draft.findall(".//rsc_location[@score='-INFINITY']")
+        bans = [ban for ban in bans if ban.get("id").startswith("mailha-")]
+        online = {name for name, state in self.nodes.items() if state == "online"}
+        free = sorted(online - {ban.get("node") for ban in bans})
+        graph = ElementTree.Element("transition_graph")
+        if bans and free:
+            actions = ElementTree.SubElement(ElementTree.SubElement(graph, "synapse"), "action_set")
+            ElementTree.SubElement(actions, "rsc_op", operation="start", on_node=free[0],
+                                   operation_key=f"{bans[0].get('rsc')}_start_0")
+        return ElementTree.tostring(graph)
 
     def _devices(self, node: str) -> bytes:
         answer = ElementTree.Element("pacemaker-result")

@@ -234,7 +234,7 @@ class FakeChildren:
 
     answer() sets the result of a command. A command without a result is not installed.
     programs: the programs that spawn_detached() starts, by executable.
-    ran, spawned: the recorded calls.
+    ran, spawned, detached: the recorded calls. There is no background, so a test runs the last.
     hanging: names of functions (or "*") that time out in bounded().
     """
 
@@ -245,6 +245,7 @@ class FakeChildren:
         self.ran: List[Ran] = []
         self.spawned: List[tuple[List[str], Dict[str, str], Optional[str]]] = []
         self.hanging: Set[str] = set()
+        self.detached: List[Callable[[], None]] = []
 
     def answer(self, prefix: Sequence[str], code: int = 0, stdout: bytes = b"",
                stderr: bytes = b"", takes: float = 0.0,
@@ -307,7 +308,7 @@ class FakeChildren:
             self.run(["umount", *namespace, path], timeout=timeout)
 
     def detach(self, function: Callable[[], None], *, timeout: float) -> None:
-        raise AssertionError("the fake machine has no background; use tests/contract")
+        self.detached.append(function)
 
     def spawn_detached(self, argv: Sequence[str], *, environment: Mapping[str, str],
                        output: Optional[str] = None, directory: str = "/") -> int:

@@ -147,8 +147,7 @@ def test_resource_without_core_checks_core_state_before_banners(mailnode: Node) 
 def test_unresponsive_service_fails_only_the_deep_monitor(mailnode: Node) -> None:
     mailnode.started()
     for name, port in (("cyrus", 1143), ("cyrus", 24), ("lmtpd", 2400), ("postfix", 25),
-                       ("webserver", 8080), ("nginx", 443), ("milter", 2500),
-                       ("postgresql", 5432)):
+                       ("webserver", 8080), ("milter", 2500), ("postgresql", 5432)):
         mailnode.script(name, port).mode = "unresponsive"
         assert mailnode.monitor().code == 0
         answer = monitor_until_hung(mailnode)

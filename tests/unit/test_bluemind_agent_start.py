@@ -225,7 +225,7 @@ def test_banners_decide_if_core_refuses_the_state_query(make_bluemind: Make) -> 
     ("webserver", 8080, b"HTTP/1.1 502 x\r\n\r\n", "502"),
     ("milter", 2500, b"\0\0\0\x01t", "milter"),
 ])
-def test_wrong_banner_fails_the_start(
+def test_wrong_banner_delays_the_start_and_is_judged_as_by_the_monitor(
         mailnode: Node, name: str, port: int, words: bytes, complaint: str) -> None:
     script = mailnode.script(name, port)
     if script.banner:
@@ -233,7 +233,11 @@ def test_wrong_banner_fails_the_start(
     else:
         script.answers = {b"": words}
     answer = mailnode.start(timeout=60)
-    assert answer.code == 1 and name in answer.reason and complaint in answer.reason
+    assert answer.seconds > 20 and name in answer.log and complaint in answer.log
+    if complaint == "starting up":      # the services that need the database must wait for it
+        assert answer.code == 1
+    else:
+        assert (answer.code, mailnode.monitor(10).code) == (0, 190)
 
 
 def test_database_that_rejects_the_probe_user_is_up(mailnode: Node) -> None:

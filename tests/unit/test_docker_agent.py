@@ -12,7 +12,7 @@ from fake_docker import FakeDocker
 from fake_machine import FakeUnit, Program, Script
 from test_site_services_agent import make  # noqa: F401
 
-from mailha.cluster import pacemaker
+from mailha.cluster import last_node, pacemaker
 from mailha.flow import delivery
 from mailha.node import namespaces
 from mailha.node.commands import ChildResult
@@ -43,7 +43,7 @@ def node(make, monkeypatch):  # noqa: F811
     listens = {("172.18.0.2", 25): node.smtp, ("172.18.0.3", 143): node.imap}
     listens["127.0.0.1", 143] = node.loopback
     monkeypatch.setattr(namespaces, "network_of", contextlib.nullcontext)
-    node.cluster = SimpleNamespace(is_last_chance=lambda resource, name: False)
+    node.cluster = SimpleNamespace(is_near_threshold=lambda resource, name: False)
     monkeypatch.setattr(pacemaker, "status", lambda machine, timeout: node.cluster)
     program = Program("/usr/sbin/dockerd", listens=listens, binds_strictly=False)
     node.units = {UNIT: node.machine.systemd.add(UNIT, FakeUnit(program=program))}
@@ -220,8 +220,9 @@ def test_flushed_firewall_rules_restart_docker_once(node, capfd, chain, rest, na
     assert node.watch(300) == [0, 190] and not node.docker.commands
 
 
-def test_flushed_firewall_rules_do_not_bar_the_last_node(node):
-    node.rules["nat"], node.cluster.is_last_chance = "", lambda resource, name: True
+def test_flushed_firewall_rules_do_not_bar_the_last_node(node, monkeypatch):
+    node.rules["nat"], node.cluster.is_near_threshold = "", lambda resource, name: True
+    monkeypatch.setattr(last_node, "can_another_try", lambda *_: last_node.Answer(last_node.NO))
     assert node.watch(60) == [0, 190]
 
 

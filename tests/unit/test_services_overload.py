@@ -12,6 +12,7 @@ from hangs import monitor_until_hung, set_cluster_status
 from kopano_machine import ADDRESS
 from storage_tree import StorageTree
 
+from mailha.cluster import last_node
 from mailha.node import disks
 from mailha.node.cgroups import default_path
 from mailha.services import health, silence
@@ -135,29 +136,22 @@ def failures(node, resource, count):
     )
 
 
-BOB = '<nodes><node name="bob" online="true"/></nodes>'
-DEVICE = '<resource id="bmc" resource_agent="stonith:fence_ipmi"/>'
-
-
 @pytest.mark.parametrize(
-    "count, rest, code",
+    "count, rest, verdict, code",
     [
-        (1, "", 1),
-        (2, "", 190),
-        (2, BOB, 1),
-        (2, BOB.replace("online", 'standby="true" online'), 190),
-        (2, BOB + failures("bob", "disk", "INFINITY"), 190),
-        (2, BOB + '<ban resource="mirror" node="bob"/>', 190),
-        (2, BOB + DEVICE + '<ban resource="bmc" node="bob"/>', 1),
-        (2, BOB + '<failure op_key="disk_monitor_0" node="bob" exitcode="5"/>', 190),
-        (0, "<unreadable", 190),
+        (1, "", last_node.NO, 1),
+        (2, "", last_node.NO, 190),
+        (2, "", last_node.UNKNOWN, 190),
+        (2, "", last_node.YES, 1),
+        (0, "<unreadable", last_node.YES, 190),
     ],
 )
-def test_silence_never_bars_the_last_node(node, count, rest, code):
+def test_silence_never_bars_the_last_node(node, monkeypatch, count, rest, verdict, code):
     node.started().script("server", HTTP).mode = "unresponsive"
     assert_stays_degraded(node, "sends no banner", monitors=1)
     call = node.handler_call("monitor")
     set_cluster_status(node.machine, failures(call.node, call.resource, count) + rest)
+    monkeypatch.setattr(last_node, "can_another_try", lambda *_: last_node.Answer(verdict))
     assert node.monitor(10).code == code
 
 

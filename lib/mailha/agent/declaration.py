@@ -47,9 +47,10 @@ class Agent(NamedTuple):
     actions: all actions except meta-data and validate-all, which every agent has.
     check: receives the parameter values and yields a reason for each conflict between them. It must
         not inspect the node.
-    findings: the node checks for validate-all. It receives the call and the machine, and yields the
-        problems that prevent a start on this node. It skips checks that the calling user is not
-        permitted to make.
+    findings: says why a start would be refused on this node, for validate-all, the recurring
+        monitor (next_start.py) and `mailha check`. The start runs the same checks. It receives the
+        call and the machine, and yields errors. It changes nothing, and skips checks that the
+        calling user is not permitted to make.
     before: runs before the handler of each action.
     """
 

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Report a running resource as degraded if its parameters would fail the next start.
+"""Report a running resource as degraded if its next start would be refused.
 
 Pacemaker applies a reloadable parameter without a start, so a wrong value would show only at the
 next failover. Every recurring monitor checks the form of the values. Whether they suit this node
-costs more, so the monitor checks that only after a reload, and for as long as they do not.
+costs more, so the monitor checks that after a reload, every few minutes, and for as long as they
+do not. It asks the agent's `findings`, as the start and `mailha check` do.
 """
 
 from __future__ import annotations
@@ -24,6 +25,20 @@ REFUSED = "the next start will be refused"
 DIRECTORY = "/run/mailha/reloaded"
 """Holds a file for each resource whose reloaded parameters have not passed the validation yet."""
 
+VALIDATED_DIRECTORY = "/run/mailha/validated"
+"""Holds a file for each resource, written at its last validation. It is empty if that passed."""
+
+INTERVAL = 300.0
+"""Guarantee: a running resource is validated again after this many seconds."""
+
+CONFIRM_AFTER = 120.0
+"""Seconds for which a refusal must last, because the administrator may be in the middle of an edit.
+"""
+
+
+class Incomplete(errors.Degraded):
+    """The resource lacks a service now, which says more than a refusal of its next start."""
+
 
 def degraded(reason: str, remedy: str = "") -> errors.Degraded:
     """Return the monitor's result for a reason why a start would be refused."""
@@ -39,6 +54,40 @@ def note_reload(call: Call, machine: Machine) -> None:
         machine.files.write_atomic(resource_path(DIRECTORY, call.resource), pack([]))
     except errors.Failed as error:
         call.log.warning(f"the changed parameters are not validated: {error}")
+
+
+def validate_if_due(call: Call, machine: Machine) -> None:
+    """Validate this node now and then, and let require_possible() report a refusal that lasts."""
+    findings = call.agent.findings
+    path = resource_path(VALIDATED_DIRECTORY, call.resource)
+    with contextlib.suppress(errors.Failed):  # without a result, the next round asks again
+        validated_at = machine.files.modified(path)
+        if validated_at is None:
+            note_validation(call, machine)
+            return
+        age = abs(machine.clock.wall() - validated_at)
+        if findings is None or age < CONFIRM_AFTER:
+            return
+        if machine.files.text(path):
+            note_validation(call, machine)
+            note_reload(call, machine)
+        elif age >= INTERVAL:
+            note_validation(call, machine)
+            try:
+                find = functools.partial(findings, call, machine)
+                raise_refusal(machine, find, call.time_left() / 2)
+            except errors.NotAllowedHere as error:
+                note_validation(call, machine, error.reason)
+
+
+def note_validation(call: Call, machine: Machine, refusal: str = "") -> None:
+    """Record the result of a validation, or of a start. A failure is only logged."""
+    try:
+        machine.files.make_directory(VALIDATED_DIRECTORY)
+        path = resource_path(VALIDATED_DIRECTORY, call.resource)
+        machine.files.write_atomic(path, os.fsencode(refusal))
+    except errors.Failed as error:
+        call.log.info(f"cannot record the validation: {error}")
 
 
 def require_possible(call: Call, machine: Machine) -> None:

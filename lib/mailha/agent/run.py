@@ -104,6 +104,8 @@ def _run_handler(call: Call, machine: Machine) -> None:
     degraded = None
     try:
         action.handler(call, machine)
+    except next_start.Incomplete:
+        raise
     except errors.Degraded as error:
         degraded = error
     if call.is_recurring:

@@ -14,6 +14,7 @@ witness       the vote of the quorum device
 mail_pair     recognises a pair of nodes with a mail server
 pacemaker     the current state of nodes and resources
 probes        that state after a cleanup, once Pacemaker has probed the resources again
+last_node     whether another node could run a resource that fails here
 update_labels how `mailha update` labels its temporary changes
 fence_agents  each fence agent's method, and whether its success proves that the node is off
 devices       which fencing device fences which node

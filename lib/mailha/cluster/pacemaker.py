@@ -131,6 +131,9 @@ def set_attribute(machine: Machine, name: str, value: str, timeout: float, node:
 DEGRADED = ("190", "191")
 """The exit codes of a monitor for "running, degraded" and "promoted, degraded"."""
 
+PARTIAL = "running without "
+"""The beginning of the reason of a resource that lacks a service (mailha.services.partial)."""
+
 HARD_EXIT_CODES = ("2", "3", "4", "5")
 """The exit codes after which Pacemaker no longer starts a resource on that node."""
 
@@ -255,6 +258,12 @@ class Status:
                        if event.get("status") == "success"
                        and event.get("action") in ("off", "reboot")}
 
+    @property
+    def partial(self) -> dict[str, str]:
+        """The resources that Pacemaker shows as started although they lack a service, and why."""
+        return {failure.resource: failure.reason for failure in self.failures
+                if failure.code in DEGRADED and failure.reason.startswith(PARTIAL)}
+
     def duration(self, resource: str, action: str) -> float:
         """Return the seconds of the longest successful action in the history; 0 if it has none."""
         times = [0.0]
@@ -272,25 +281,14 @@ class Status:
         """Return True if a resource is active on a node. Node names are case-insensitive."""
         return node.lower() in map(str.lower, self.places.get(resource, ()))
 
-    def is_last_chance(self, resource: str, node: str) -> bool:
-        """Return True if one more failure bars a resource here, and no other node can take it."""
-        is_near_threshold = False
+    def is_near_threshold(self, resource: str, node: str) -> bool:
+        """Return True if one more failure bars a resource from a node."""
         for element in self._root.findall("node_history/node"):
             for history in element.findall("resource_history"):
                 if (history.get("id"), element.get("name")) == (resource, node):
                     threshold = _number(history, "migration-threshold")
-                    is_near_threshold = 0 < threshold <= _number(history, "fail-count") + 1
-        if not is_near_threshold:
-            return False
-        bars = list(self.at_threshold)
-        bars += [(ban.get("resource", ""), ban.get("node", "")) for ban in self._root.iter("ban")]
-        bars += [(failure.resource, failure.node) for failure in self.failures
-                 if failure.code in HARD_EXIT_CODES]
-        # The resource may need any other one on its node, except a fence device.
-        devices = {element.get("id") for element in self._root.iter("resource")
-                   if element.get("resource_agent", "").startswith("stonith:")}
-        barred = {place for name, place in bars if name not in devices}
-        return not set(self.online).intersection(self.watched) - {node, *self.standby, *barred}
+                    return 0 < threshold <= _number(history, "fail-count") + 1
+        return False
 
 
 def _starting(root: Element) -> dict[str, float]:

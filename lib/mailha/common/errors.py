@@ -34,10 +34,13 @@ class MailhaError(Exception):
     reason: what was found, where, and which rule it breaks.
     remedy: what the administrator can do about it; empty if there is nothing to do.
     is_lasting: True if this kind of problem fails each start until the administrator fixes it.
+    protects_data: True if it refuses a start because of fencing, a disk or the version. Any other
+        problem costs the last node only the service that has it (mailha.services.partial).
     """
 
     code = ERR_GENERIC
     is_lasting = False
+    protects_data = False
 
     def __init__(self, reason: str, *, remedy: str = "") -> None:
         super().__init__(reason)
@@ -94,6 +97,7 @@ class WrongParameter(MailhaError):
 
     code = ERR_CONFIGURED
     is_lasting = True
+    protects_data = True
 
 
 class NotRunning(MailhaError):
@@ -127,6 +131,22 @@ def join_names(names: list[str]) -> str:
     if len(names) > 4:      # "and 1 more" would be no shorter than the fourth name
         return f"{', '.join(names[:3])} and {len(names) - 3} more"
     return " and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
+
+
+def for_the_data(error: MailhaError) -> MailhaError:
+    """Return the error, marked as one that protects the data."""
+    error.protects_data = True
+    return error
+
+
+@contextlib.contextmanager
+def protecting_data() -> Iterator[None]:
+    """Mark the error of a block as one that protects the data."""
+    try:
+        yield
+    except MailhaError as error:
+        error.protects_data = True
+        raise
 
 
 @contextlib.contextmanager

@@ -47,6 +47,7 @@ class NotMounted(errors.Failed):
     """The data is not mounted at its directory, or the mount is unusable."""
 
     is_lasting = True
+    protects_data = True
 
 
 def require(machine: Machine, directory: str, *, timeout: float) -> str:

@@ -5,12 +5,16 @@ Services start in dependency order, independent ones in parallel. A service is r
 processes are running, its sockets are listening, and it sends a valid banner. The exit code of the
 launch is ignored: kopano-server reports success while it is still waiting for its database, and
 kopano-dagent reports success even if it could not bind its address and has exited.
+
+On the last node, a service that fails or is slow holds up only those that need it (partial.py).
 """
 
 from __future__ import annotations
 
 import functools
-from typing import Callable
+import itertools
+import math
+from typing import Callable, Iterable
 
 from mailha.agent.output import Output
 from mailha.common import errors
@@ -18,6 +22,7 @@ from mailha.node.machine import Machine
 from mailha.services import banners, health, records
 from mailha.services.health import BROKEN, DOWN, STOPPING, Health
 from mailha.services.managers import CONT, KILL, TERM, Manager
+from mailha.services.partial import Exited, Shortfall
 from mailha.services.service import Group, Service
 
 # Timeout for one banner check, in seconds. It is short and the check is repeated, so that the start
@@ -35,6 +40,9 @@ EMPTY_PID_FILE_TIMEOUT = 30.0
 LAST_SYSTEMD_TIMEOUT = 0.5
 # The fraction of the remaining time that optional services may take.
 SHARE_OF_OPTIONAL = 0.25
+# Guarantee: on the last node, a slow service delays those that do not need it by at most this many
+# seconds.
+PATIENCE = 120.0
 # The time between SIGTERM and SIGKILL for a process outside its unit is this fraction of the
 # remaining time, but at most OUTSIDE_UNIT_TIMEOUT seconds.
 SHARE_OF_OUTSIDE_UNIT = 0.25
@@ -61,12 +69,15 @@ class Launcher:
     check_ready: raises errors.Failed while a service is not ready. It is passed a timeout in
         seconds. The default checks the banner.
     full_disk: returns an error if a data disk is full.
+    shortfall: the services to go on without. It is offered each required service that fails.
+    failed: the services that it has taken. They may have processes left, which the caller stops.
     """
 
     def __init__(self, machine: Machine, group: Group, manager: Manager, *,
                  deadline: float, log: Output, explain: Callable[[Service], str],
                  check_ready: Callable[[Service, float], None] | None = None,
-                 full_disk: Callable[[], errors.Degraded | None] = lambda: None) -> None:
+                 full_disk: Callable[[], errors.Degraded | None] = lambda: None,
+                 shortfall: Shortfall | None = None) -> None:
         self._machine = machine
         self._group = group
         self._manager = manager
@@ -76,6 +87,10 @@ class Launcher:
         self._explain = explain
         self._check_ready = check_ready or functools.partial(banners.check, machine)
         self._full_disk = full_disk
+        self._shortfall = shortfall
+        self._missing = {} if shortfall is None else shortfall.missing
+        self.failed: set[str] = set()
+        self._postponed: set[str] = set()
         self._launched: set[str] = set()
         self._ready: set[str] = set()
         self._given_up: set[str] = set()
@@ -96,16 +111,62 @@ class Launcher:
         not ready at the deadline, or errors.NotAllowedHere.
         """
         try:
-            for wave in self._group.waves():
-                self._start(wave)
+            waves = self._group.waves()
+            for wave in waves:
+                holds_up_nothing = wave is waves[-1] and not self._postponed and not self._missing
+                self._start(wave, math.inf if holds_up_nothing else PATIENCE)
+            if self._postponed:
+                self._start_postponed(waves)
             self._require_still_running()
+            if self._shortfall is not None:
+                self.failed.update(self._shortfall.add_dependents(itertools.chain(*waves)))
         except errors.MailhaError:
             self._manager.abandon(LAST_SYSTEMD_TIMEOUT)
             raise
 
-    def _start(self, wave: list[Service]) -> None:
-        """Start one wave (services that do not depend on each other), and wait for all of it."""
+    def go_on_without_late(self, error: errors.ActionTimedOut) -> bool:
+        """After a timeout, offer the unready services to the shortfall. Return False if in vain."""
+        self._postponed.clear()
+        late = self._pending(itertools.chain(*self._group.waves()))
+        if self._shortfall is None \
+                or not self._shortfall.is_last_node([service.name for service in late]):
+            return False
+        for service in late:
+            self._shortfall.add(service, self._last_reason.get(service.name, error.reason))
+        return True
+
+    def _start_postponed(self, waves: list[list[Service]]) -> None:
+        """Wait for the slow services. If one is missing anyway, leave that to the monitor."""
+        self._postponed.clear()
+        if self._missing:
+            self._deadline = self._machine.clock.monotonic()
+        for wave in waves:
+            self._start(wave, math.inf)
+
+    def _pending(self, services: Iterable[Service]) -> list[Service]:
+        """Return the services that are neither ready nor set aside."""
+        settled = {*self._ready, *self._given_up, *self._missing, *self._postponed}
+        return [service for service in services if service.name not in settled]
+
+    def _set_aside_dependents(self, wave: list[Service]) -> None:
+        """Do not launch a service before those that it needs."""
+        if self._shortfall is not None:
+            self._shortfall.add_dependents(self._pending(wave))
+        for service in self._pending(wave):
+            if slow := self._postponed.intersection(service.needs):
+                self._postponed.add(service.name)
+                self._last_reason[service.name] = f"it needs {min(slow)}"
+
+    def _start(self, wave: list[Service], patience: float) -> None:
+        """Start one wave (services that do not depend on each other), and wait for all of it.
+
+        patience: the seconds after which the last node goes on with the next wave.
+        """
+        self._set_aside_dependents(wave)
         begin = self._machine.clock.monotonic()
+        postpone_at = begin + patience
+        if patience < math.inf:
+            postpone_at = min(postpone_at, (begin + self._deadline) / 2)
         optional_deadline = begin + (self._deadline - begin) * SHARE_OF_OPTIONAL
         has_logged_wait = False
         while True:
@@ -121,6 +182,12 @@ class Launcher:
                 for service in waiting:
                     self._give_up(service, self._last_reason.get(service.name, "no response"))
                 return
+            if now >= postpone_at and self._shortfall is not None:
+                names = [service.name for service in waiting]
+                if self._shortfall.is_last_node(names):
+                    self._postponed.update(names)
+                    return
+                postpone_at = math.inf
             if now - begin >= LOG_AFTER and not has_logged_wait:
                 # The cause, such as an LDAP server that is down, may be only in the service's log.
                 # So tell the administrator which service to look at.
@@ -132,18 +199,22 @@ class Launcher:
 
     def _step_all(self, wave: list[Service]) -> list[Service]:
         """Advance each service of the wave by one step. Return those that are not ready yet."""
-        pending = [service for service in wave
-                   if service.name not in self._ready and service.name not in self._given_up]
-        for state in self._read_health(pending):
+        for state in self._read_health(self._pending(wave)):
             service = state.service
             try:
                 self._step(state)
             except errors.MailhaError as error:
-                if self._group.required(service):
+                if not self._group.required(service):
+                    self._give_up(service, str(error))
+                elif not self._goes_on_without(service, error):
                     raise
-                self._give_up(service, str(error))
-        return [service for service in pending
-                if service.name not in self._ready and service.name not in self._given_up]
+        return self._pending(wave)
+
+    def _goes_on_without(self, service: Service, error: errors.MailhaError) -> bool:
+        if self._shortfall is None or not self._shortfall.accept([service], error):
+            return False
+        self.failed.add(service.name)
+        return True
 
     def _step(self, state: Health) -> None:
         """Launch a service, or check its progress.
@@ -219,13 +290,13 @@ class Launcher:
                 self._launched.discard(name)
                 self._seen_empty.discard(name)
             return
-        reason = self._exit_reason(state)
+        exited = self._exit_error(state)
         full = self._full_disk()
         if full is None:
-            raise errors.Failed(reason)
+            raise exited
         self._waiting_for_space.add(name)
         self._last_reason[name] = full.reason
-        self._log.warning(f"{reason}; {full.reason}; it will be restarted when there is free space")
+        self._log.warning(f"{exited}; {full.reason}; it will be restarted when there is free space")
 
     def _may_recover(self, state: Health) -> bool:
         """Return True to keep waiting for a unit that systemd reports as active without a process.
@@ -279,8 +350,9 @@ class Launcher:
             f"{processes[0].executable or service.program} is already running outside the "
             f"cluster (pid {processes[0].pid}, cgroup {processes[0].cgroup() or 'unknown'})")
         if service.touches_data:
-            raise errors.Failed(
-                description, remedy="stop that process, either by hand or by stopping the resource")
+            raise errors.for_the_data(errors.Failed(
+                description,
+                remedy="stop that process, either by hand or by stopping the resource"))
         now = self._machine.clock.monotonic()
         for process in processes:
             identity = (process.pid, process.start_time)
@@ -295,23 +367,24 @@ class Launcher:
         self._last_reason[service.name] = f"{description}, and does not exit"
         return True
 
-    def _exit_reason(self, state: Health) -> str:
-        """Return the message for a service that has exited, with its last log line."""
+    def _exit_error(self, state: Health) -> Exited:
+        """Return the error for a service that has exited, with its last log line."""
         last_line = self._explain(state.service)
-        return f"{state.service.name} exited right after its start" + (
-            f"; last log line: {last_line}" if last_line else f" ({state.reason})")
+        detail = f"; last log line: {last_line}" if last_line else f" ({state.reason})"
+        return Exited(f"{state.service.name} exited right after its start{detail}", last_line)
 
     def _require_still_running(self) -> None:
         """Raise errors.Failed if a required service has died while others were starting."""
-        for state in self._read_health([service for service in self._group.services
-                                        if service.name not in self._given_up]):
+        started = self._group.without({*self._given_up, *self._missing})
+        for state in self._read_health(list(started.services)):
             if state.is_ready:
                 continue
-            text = (self._exit_reason(state) if state.phase == DOWN
-                    else f"{state.service.name}: {state.reason}")
-            if self._group.required(state.service):
-                raise errors.Failed(text)
-            self._log.warning(f"optional service {text}")
+            error = (self._exit_error(state) if state.phase == DOWN
+                     else errors.Failed(f"{state.service.name}: {state.reason}"))
+            if not self._group.required(state.service):
+                self._log.warning(f"optional service {error}")
+            elif not self._goes_on_without(state.service, error):
+                raise error
 
     def _report_timeout(self, waiting: list[Service], seconds: float) -> None:
         """Give up on optional services, and raise errors.ActionTimedOut for required ones."""

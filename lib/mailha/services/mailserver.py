@@ -9,12 +9,16 @@ from mailha.agent.declaration import Call
 from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import banners, causes
+from mailha.services import banners, causes, managers
 from mailha.services.banners import BadBanner
 from mailha.services.health import Health
+from mailha.services.partial import Shortfall
 from mailha.services.release import VersionCheck
 from mailha.services.responses import Responses
 from mailha.services.service import Group, Service
+
+SETTLING_TIME = 60.0
+"""Seconds for which a starting service may turn clients away, or give them a wrong reply."""
 
 
 class MailServer:
@@ -31,7 +35,11 @@ class MailServer:
     begin: when the start action began to launch services, in seconds since 1970. Older log lines
         do not belong to this start.
     checked_cib: the cluster's configuration, if the start action has read it to check fencing.
+    shortfall: during a start, the services that it goes on without.
+    validates_while_running: True if the agent's findings are valid for a running server too.
     """
+
+    validates_while_running = False
 
     def __init__(self, call: Call, machine: Machine) -> None:
         self.call = call
@@ -39,6 +47,8 @@ class MailServer:
         self.deadline = machine.clock.monotonic() + call.time_left()
         self.begin = 0.0
         self.checked_cib: Cib | None = None
+        self.shortfall: Shortfall | None = None
+        self._bad_banner_since: dict[str, float] = {}
 
     # Services
 
@@ -100,6 +110,7 @@ class MailServer:
         """Raise BadBanner unless the service sends its banners, or is known to work without them.
 
         After a failover all clients connect at once, and can fill the server before the agent does.
+        Any other cause that the monitor tolerates counts once it has outlasted the service's start.
         """
         try:
             banners.check(self.machine, service, timeout, skipped_protocols)
@@ -108,16 +119,24 @@ class MailServer:
                 cause = self.find_cause(service, error)
             except errors.MailhaError:
                 raise error from None
-            if not isinstance(cause, causes.Obstacle):
+            if cause is None:
+                raise
+            if not isinstance(cause, causes.Obstacle) and not self._has_lasted(service):
                 raise
             self.call.log.warning(str(cause))
 
+    def _has_lasted(self, service: Service) -> bool:
+        """Return True if a service has had a bad banner for longer than a start would explain."""
+        now = self.machine.clock.monotonic()
+        since = self._bad_banner_since.setdefault(service.name, now)
+        return now >= min(since + SETTLING_TIME, (since + self.deadline) / 2)
+
     def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
-        """Return the last log line of a dead service or "", or raise a more specific error.
+        """Return the log line that explains a dead service or "", or raise a more specific error.
 
         release: call its retract() method if the service has refused the data.
         """
-        return ""
+        return managers.telling_line(self.machine, service.unit, self.begin)
 
     def is_still_starting(self, group: Group) -> bool:
         """Return True if a slow service is still doing work that a restart would have to repeat.

@@ -7,8 +7,9 @@ goes to the journal, or to a file if they are managed directly.
 
 from __future__ import annotations
 
+import re
 import shlex
-from typing import Callable, Mapping, Union
+from typing import Callable, Collection, Mapping, Sequence, Union
 
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -26,6 +27,13 @@ SYSTEMD_TIMEOUT = 10.0
 _JOURNAL_TIMEOUT = 5.0
 _MAX_LINES = "100"
 _MAX_LINE_LENGTH = 300
+
+_SIGNS_OF_A_CAUSE = (r"(?i)\b(fatal|emerg|panic)\b(?![./])",
+                     r"(?i)\b(error|crit(ical)?)\b(?![./])",
+                     r"(?i)\b(fail(ed|ure)|cannot|can't|could not|unable|denied|no such|"
+                     r"not found)\b|Error:|Exception\b")
+"""The patterns of a log line that tells why a service has exited, the most reliable first."""
+_TIMESTAMP = r"^\d{4}[-/]\d\d[-/]\d\d[ T][\d:.,]+ ([A-Z]{3,4} \[\d+\] )?"
 
 
 def manager_of(machine: Machine, group: Group, environment: Callable[[], Mapping[str, str]]
@@ -48,8 +56,10 @@ class SystemdManager:
         self._group = group
         self._jobs: dict[str, str] = {}
 
-    def prepare(self, timeout: float) -> None:
+    def prepare(self, timeout: float, skipped: Collection[str] = ()) -> None:
         """Write the group's record to /run, then the drop-ins that guard its units (guards.py).
+
+        skipped: the services that will not be launched. Their guards stay as they are.
 
         Raises errors.Failed or errors.NotAllowedHere.
         """
@@ -59,7 +69,7 @@ class SystemdManager:
         records.write(self._machine, self._group)
         # Pacemaker does not recover optional services, so have systemd restart them ("alone").
         services = [service._replace(alone=service.alone or not self._group.required(service))
-                    for service in self._group.services]
+                    for service in self._group.without(skipped).services]
         guards.prepare(self._machine, services, self._group.resource, timeout=timeout,
                        mount_points=self._group.mount_points)
 
@@ -137,7 +147,7 @@ class DirectManager:
         self._environment = environment
         self._processes = dict(group.processes)
 
-    def prepare(self, timeout: float) -> None:
+    def prepare(self, timeout: float, skipped: Collection[str] = ()) -> None:
         """Write the record of the group. Raises errors.Failed."""
         self._record()
 
@@ -218,6 +228,25 @@ def last_line(machine: Machine, unit: str, since: float) -> str:
     """Return the last non-empty journal line as printable text, or ""."""
     return next(filter(None, map(printable_line, reversed(journal_lines(machine, unit, since)))),
                 "")
+
+
+def telling_line(machine: Machine, unit: str, since: float) -> str:
+    """Return the journal line that best explains a failed start, or else the last one, or "".
+
+    The last line is often only that of a wrapper, such as "Examine the log output."
+    """
+    lines = [printable_line(line) for line in journal_lines(machine, unit, since) if line.strip()]
+    line = find_cause(lines) or "".join(lines[-1:])
+    return re.sub(_TIMESTAMP, "", line)
+
+
+def find_cause(lines: Sequence[str]) -> str:
+    """Return the first of the most serious errors in a log, or "". Later ones are consequences."""
+    for pattern in _SIGNS_OF_A_CAUSE:
+        for line in lines:
+            if re.search(pattern, line):
+                return line
+    return ""
 
 
 def printable_line(line: str) -> str:

@@ -8,7 +8,9 @@ write to the disks, and connect to every service that passed the checks at depth
 
 from __future__ import annotations
 
+import functools
 import shlex
+from typing import Collection
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
@@ -17,6 +19,7 @@ from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.node.sockets import is_local
 from mailha.services import data, disk_hang, health, records, reloads, restarts, silence, updating
+from mailha.services import partial, start
 from mailha.services.health import DOWN, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
@@ -35,11 +38,14 @@ def monitor(server: MailServer) -> None:
     Raises the same errors as check_services(), or, during a probe, the same errors as probe().
     """
     call, machine = server.call, server.machine
+    retry = functools.partial(start.retry, server)
+    check = functools.partial(_check, server)
     silence.limit_monitor(call, machine, lambda: updating.monitor_unless_updating(
-        call, machine, lambda: _monitor(server)))
+        call, machine, lambda: partial.monitor(call, machine, retry, check)))
 
 
-def _monitor(server: MailServer) -> None:
+def _check(server: MailServer, missing: Collection[str]) -> None:
+    """Check all services but the missing ones."""
     call, machine = server.call, server.machine
     record, record_damaged = None, False
     try:
@@ -47,8 +53,10 @@ def _monitor(server: MailServer) -> None:
     except records.RecordUnreadable as error:
         record_damaged = True
         call.log.warning(str(error))
-    group = record._replace(optional=optional_services(call)) if record is not None \
-        else server.unrecorded_group()
+    if missing and (record is None or not record.without(missing).services):
+        return
+    group = record.without(missing)._replace(optional=optional_services(call)) \
+        if record is not None else server.unrecorded_group()
     states = _read_states(call, machine, group)
     if record is not None and (reloaded := reloads.follow(server, group, states)) != group:
         group, states = reloaded, _read_states(call, machine, reloaded)
@@ -65,6 +73,8 @@ def _monitor(server: MailServer) -> None:
     states = restarts.wait_for_restarts(call, machine, group, states)
     degraded = _check_group(server, group, states, is_recorded=record is not None)
     _require_disks_and_addresses(call, machine, group)
+    if server.validates_while_running and not missing:
+        updating.validate_between_updates(call, machine)
     if record is None:
         call.log.warning(f"{call.resource} is running, but {records.path_of(call.resource)} is "
                          "missing: its units cannot restart until the resource is restarted")
@@ -96,6 +106,8 @@ def _check_group(server: MailServer, group: Group, states: list[Health], *, is_r
         return error
     except (errors.Failed, errors.NotRunning):
         degraded = server.tolerate_outage(group, states) if is_recorded else None
+        if degraded is None and is_recorded:
+            _go_on_without_dead(server, group, states)
         if degraded is None:
             raise
         return degraded
@@ -105,6 +117,26 @@ def _check_group(server: MailServer, group: Group, states: list[Health], *, is_r
             remedy="see the log of that start for the reason; run 'crm_resource --restart' to try "
                    "again")
     return None
+
+
+def _go_on_without_dead(server: MailServer, group: Group, states: list[Health]) -> None:
+    """Raise errors.Degraded if the next monitors must restart the dead services, not Pacemaker."""
+    call, machine = server.call, server.machine
+    if not partial.must_not_fail(call, machine):
+        return
+    earlier = partial.read(machine, call.resource)
+    _require_disks_and_addresses(call, machine, group)
+    # The record has only the fields that a monitor needs.
+    known = {service.name: service for service in server.bare_group().services}
+    shortfall = partial.Shortfall(call, machine, is_retry=True, earlier=earlier)
+    for state in states:
+        if not state.is_ready and group.required(state.service):
+            shortfall.add(known.get(state.service.name, state.service), state.reason)
+    dependents = shortfall.add_dependents(
+        [known.get(service.name, service) for wave in group.waves() for service in wave])
+    degraded = shortfall.save().degraded()
+    start.stop_failed(server, group.only(dependents))
+    raise degraded
 
 
 def check_services(machine: Machine, group: Group, states: list[Health]) -> None:
@@ -169,21 +201,14 @@ def probe(machine: Machine, group: Group, states: list[Health], *, active: bool)
         "failed" on the standby makes Pacemaker restart the services on the active node.
 
     Raises errors.NotRunning or its subclass LeftOver if the resource is stopped,
-    errors.NotAllowedHere if nothing is running and a program or unit is missing, or errors.Failed
+    errors.NotAllowedHere if the software is not installed, or errors.Failed
     if only part of the group is running.
     """
     outside = _outside_units(machine, group, states)
     running = [service.name for service, state in zip(group.services, states)
                if state.phase != DOWN or service.name in outside]
     if not running:
-        missing = [state for state in states if state.missing and group.required(state.service)]
-        if missing:
-            raise errors.NotAllowedHere(f"{missing[0].service.name} cannot run here: "
-                                        f"{missing[0].reason}", remedy="install it on this node")
-        program = _missing_program(machine, group)
-        if program:
-            raise errors.NotInstalled(f"{program} does not exist on this node",
-                                      remedy="install it on this node")
+        _require_software(machine, group, states)
         raise errors.NotRunning("no service is running")
     if not active and not any(service.touches_data and service.name in running
                               for service in group.services):
@@ -211,12 +236,25 @@ def _outside_units(machine: Machine, group: Group, states: list[Health]) -> list
             if any(process.pid not in unit_pids for process in processes)]
 
 
-def _missing_program(machine: Machine, group: Group) -> str:
-    """Return the path of a program that a directly managed group needs but is missing, or ""."""
-    if group.manager == SYSTEMD:
-        return ""
-    return next((service.program for service in group.services if group.required(service)
-                 and service.program and not machine.files.exists(service.program)), "")
+def _require_software(machine: Machine, group: Group, states: list[Health]) -> None:
+    """Raise errors.NotInstalled if this node has none of the required units or programs.
+
+    Pacemaker then never tries this node. One that lacks less may be needed as the last node.
+    """
+    reasons = []
+    for state in states:
+        service = state.service
+        if not group.required(service):
+            continue
+        if state.unit is not None and state.unit.load == "not-found":
+            reasons.append(f"{service.name} cannot run here: {state.reason}")
+        elif group.manager != SYSTEMD and service.program \
+                and not machine.files.exists(service.program):
+            reasons.append(f"{service.program} does not exist on this node")
+        elif group.manager == SYSTEMD or service.program:
+            return
+    if reasons:
+        raise errors.NotInstalled(reasons[0], remedy="install it on this node")
 
 
 # Disks and addresses

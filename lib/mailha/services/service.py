@@ -90,6 +90,8 @@ class Service(NamedTuple):
     """True if systemd restarts it individually when it dies; see mark_individual_restarts()."""
     touches_data: bool = False
     """True if it accesses the data directly, so that two instances would damage the data."""
+    receives_mail: bool = False
+    """True if the MTA hands mail to it, or it decides whether a recipient exists."""
     stop_timeout: float | None = None
     """Seconds from SIGTERM to SIGKILL. 0 means the full timeout of the stop action, for a service
     that upgrades or recovers a database. None means the default; see effective_stop_timeout()."""
@@ -264,6 +266,16 @@ class Group(NamedTuple):
     def required(self, service: Service) -> bool:
         """Return True if the service is not optional."""
         return service.name not in self.optional
+
+    def only(self, names: Collection[str]) -> Group:
+        """Return the group with only the named services."""
+        return self._replace(
+            services=[service for service in self.services if service.name in names])
+
+    def without(self, names: Collection[str]) -> Group:
+        """Return the group without the named services."""
+        return self._replace(
+            services=[service for service in self.services if service.name not in names])
 
     def waves(self) -> list[list[Service]]:
         """Return the services in start order, as waves that can each start in parallel.

@@ -13,7 +13,7 @@ from typing import Callable
 
 from mailha.agent import budget
 from mailha.agent.declaration import Call
-from mailha.cluster import pacemaker
+from mailha.cluster import last_node
 from mailha.common import errors
 from mailha.node.disks import find_outage, read_sys_file
 from mailha.node.files import resource_path
@@ -80,11 +80,12 @@ def tolerate(
 def recover(call: Call, machine: Machine, reason: str) -> errors.MailhaError:
     """Return errors.Failed for a hung service, or errors.Degraded if it would then run nowhere."""
     if call.in_cluster:
+        timeout = max(1.0, call.time_left() / 3)
         try:
-            status = pacemaker.status(machine, max(1.0, call.time_left() / 3))
+            is_last_chance = last_node.is_last_chance(machine, call.resource, call.node, timeout)
         except errors.Failed as error:
             return errors.Degraded(reason, remedy=f"its restart is postponed: {error.reason}")
-        if status.is_last_chance(call.resource, call.node):
+        if is_last_chance:
             return errors.Degraded(
                 f"not restarted, because no node could run it afterwards: {reason}",
                 remedy=f"to allow a restart, run 'crm_resource --cleanup -r {call.resource}'",

@@ -5,21 +5,28 @@ It first checks that the cluster allows this node to start, then validates the n
 external dependencies. Only then does it write the record (the file in /run that marks the group as
 active) and the guards (the systemd drop-ins that let the units start only while the record
 exists). So a refused start leaves nothing behind. launch.py then starts the services.
+
+On the last node, the start goes on without the services that fail (partial.py). The monitor then
+repeats the same steps for those services.
 """
 
 from __future__ import annotations
+
+from typing import Collection
 
 from mailha.agent.declaration import Call
 from mailha.cluster import stonith
 from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import data, flush_request, guards, health, records
+from mailha.services import data, flush_request, guards, health, partial, records
 from mailha.services.health import Health
 from mailha.services.launch import Launcher
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import Manager, manager_of
-from mailha.services.service import SYSTEMD, Group
+from mailha.services.partial import Shortfall
+from mailha.services.release import VersionCheck
+from mailha.services.service import SYSTEMD, Group, Service
 from mailha.services.stop import Stop
 
 # The fraction of the remaining time to spend waiting for another start or stop to finish.
@@ -33,6 +40,8 @@ CIB_TIMEOUT = 30.0
 SHARE_OF_STOP = 0.4
 # Seconds of tolerance when comparing the start time of a process with the mtime of a file.
 CLOCK_TOLERANCE = 1.0
+# Seconds after which a missing service that runs without its sockets is started again.
+STUCK_AFTER = 600.0
 
 
 def start(server: MailServer) -> None:
@@ -48,12 +57,23 @@ def start(server: MailServer) -> None:
         records.clear_stop_request(machine, call.resource)
         _require_single_node(server)
         record = _read_record(server)
-        if record is not None and _is_running(server, record):
+        is_partial = bool(partial.read(machine, call.resource).missing)
+        if record is not None and not is_partial and _is_running(server, record):
             call.log.info("all services are already running")
             return
-        _start_group(server, server.validate(), record)
+        with partial.starting(call, machine) as shortfall:
+            _start_group(server, shortfall, record)
     finally:
         lock.release()
+
+
+def retry(server: MailServer, shortfall: Shortfall, deadline: float) -> None:
+    """Try to start the missing services in a monitor. See partial.monitor()."""
+    server.deadline = deadline
+    record = _read_record(server)
+    missing = partial.read(server.machine, server.call.resource).missing
+    recorded = record.without(missing).services if record else ()
+    _start_group(server, shortfall, record, {service.name for service in recorded})
 
 
 def _require_single_node(server: MailServer) -> None:
@@ -102,34 +122,96 @@ def _is_running(server: MailServer, record: Group) -> bool:
                                                timeout=server.call.time_left() / 4))
 
 
-def _start_group(server: MailServer, group: Group, record: Group | None) -> None:
+def _start_group(server: MailServer, shortfall: Shortfall, record: Group | None,
+                 running: Collection[str] = ()) -> None:
     """Check the remaining preconditions, then start the group.
 
     record: the group that an earlier start recorded.
+    running: the recorded services that a monitor's attempt leaves as they are.
     """
     call, machine = server.call, server.machine
-    release = server.release(group)
-    if release is not None:
-        release.check()
-    server.prepare_start(group)
-    if server.wait_for_dependencies(group):
+    server.shortfall = shortfall
+    try:
+        group, release = _check_and_prepare(server, shortfall, record, running)
+        manager = _record_and_guard(server, group, release, {*running, *shortfall.missing})
+    except errors.MailhaError as error:
+        records.abort_if_stop_requested(machine, call.resource)
+        _go_on_without_all(server, shortfall, error)
+        return
+    group = group.without(running)
+    if shortfall.is_retry:
+        _stop_services(server, group.only(_find_stuck(server, group)))
+    launcher = Launcher(machine, group, manager, deadline=server.deadline, log=call.log,
+                        explain=lambda service: server.explain_exit(service, release),
+                        check_ready=server.check_ready, shortfall=shortfall,
+                        full_disk=lambda: data.find_full_or_warn(call, machine,
+                                                                 data.directories(call, group)))
+    try:
+        launcher.run()
+    except errors.ActionTimedOut as error:
+        if server.is_still_starting(group):
+            call.log.warning(f"{error.reason}; startup continues in the background")
+        elif not launcher.go_on_without_late(error):
+            raise
+    stop_failed(server, group.only(launcher.failed))
+    started = group.without(shortfall.missing)
+    if started.services:
+        server.after_start(started)
+    if started.services and not (shortfall.is_retry and shortfall.missing):
+        flush_request.send(machine, call.log.warning, call.time_left() / 4)
+
+
+def _check_and_prepare(server: MailServer, shortfall: Shortfall, record: Group | None,
+                       running: Collection[str]) -> tuple[Group, VersionCheck | None]:
+    """Return the group to record and its version check, when the services may be launched."""
+    call, machine = server.call, server.machine
+    group = server.validate()
+    wanted = group.without(running)
+    release = server.release(wanted)
+    _check_release(release)
+    server.deadline = shortfall.limit(server.deadline, [entry.name for entry in wanted.services])
+    # A preparation may stop a unit, or remove its files.
+    if not (shortfall.is_retry and record is not None and _has_processes(server, record)):
+        server.prepare_start(group)
+    if server.wait_for_dependencies(wanted.without(shortfall.missing)):
         # Minutes may have passed, so check the cluster, the address and the disk again.
-        _require_single_node(server)
-        group = server.validate()
-        if release is not None:
-            release.check()
+        if not shortfall.is_retry:
+            with errors.protecting_data():
+                _require_single_node(server)
+        wanted = server.validate().without(running)
+        _check_release(release)
     records.abort_if_stop_requested(machine, call.resource)
-    if record is not None:
-        group = group._replace(processes=record.processes)
+    for name in running:
+        shortfall.missing.pop(name, None)       # a finding concerns only its next start
+    if record is None:
+        return wanted, release
+    services = [*record.only(running).services, *wanted.services]
+    return wanted._replace(services=services, processes=record.processes), release
+
+
+def _check_release(release: VersionCheck | None) -> None:
+    if release is not None:
+        with errors.protecting_data():
+            release.check()
+
+
+def _record_and_guard(server: MailServer, group: Group, release: VersionCheck | None,
+                      skipped: Collection[str]) -> Manager:
+    """Write the record, the guards and the version, and return the manager of the group.
+
+    skipped: the services that will not be launched.
+    """
+    call, machine = server.call, server.machine
     manager = manager_of(machine, group, server.environment)
     server.begin = machine.clock.wall()
     was_active = records.is_active(machine, call.resource)
     guard_times = _read_guard_times(machine, group)
     try:
-        manager.prepare(max(1.0, call.time_left() / 4))
+        manager.prepare(max(1.0, call.time_left() / 4), skipped)
         if release is not None:
             # This comes last, because a recorded version blocks older software on the other node.
-            release.record()
+            with errors.protecting_data():
+                release.record()
         server.before_launch()
     except errors.MailhaError:
         # Nothing was started. Remove the record, so that the guards block the units again.
@@ -137,19 +219,67 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
             records.remove_or_warn(call, machine)
         raise
     if not was_active:
-        _stop_unguarded(call, machine, group, manager, guard_times)
+        with errors.protecting_data():
+            _stop_unguarded(call, machine, group, manager, guard_times)
+    return manager
+
+
+def _go_on_without_all(server: MailServer, shortfall: Shortfall, error: errors.MailhaError) -> None:
+    """Handle an error that keeps all services from being launched. Raises it if the start fails."""
+    call, machine = server.call, server.machine
+    if shortfall.is_retry:
+        # Nothing has been launched, so not even a refusal is a reason to stop what is running.
+        known = {service.name: service for service in server.bare_group().services}
+        shortfall.missing.clear()
+        for name in partial.read(machine, call.resource).missing:
+            shortfall.add(known.get(name, Service(name, "")), str(error))
+        return
+    if partial.protects_data(error) or call.is_manual:
+        raise error
+    group = server.bare_group()
+    if not shortfall.accept(group.services, error):
+        raise error
+    if not records.is_active(machine, call.resource):
+        # No stop follows, and a service that was started at boot may use a hidden directory.
+        _stop_services(server, records.without_others(call, machine, group))
+
+
+def stop_failed(server: MailServer, group: Group) -> None:
+    """End what failed services have left: processes, and systemd's restarts. Errors are logged."""
     try:
-        Launcher(machine, group, manager, deadline=server.deadline, log=call.log,
-                 explain=lambda service: server.explain_exit(service, release),
-                 check_ready=server.check_ready,
-                 full_disk=lambda: data.find_full_or_warn(call, machine,
-                                                          data.directories(call, group))).run()
-    except errors.ActionTimedOut as error:
-        if not server.is_still_starting(group):
-            raise
-        call.log.warning(f"{error.reason}; startup continues in the background")
-    server.after_start(group)
-    flush_request.send(machine, call.log.warning, call.time_left() / 4)
+        _stop_services(server, group)
+    except errors.Failed as error:
+        server.call.log.warning(str(error))
+
+
+def _stop_services(server: MailServer, group: Group) -> None:
+    """Stop some services of an active resource. Raises errors.Failed.
+
+    Their tools are left alone, because the administrator may be repairing the data.
+    """
+    call, machine = server.call, server.machine
+    if not group.services:
+        return
+    group = group._replace(services=[service._replace(tools=()) for service in group.services])
+    deadline = machine.clock.monotonic() + max(1.0, call.time_left() * SHARE_OF_STOP)
+    Stop(machine, group, manager_of(machine, group, dict), deadline=deadline, log=call.log).run()
+
+
+def _has_processes(server: MailServer, group: Group) -> bool:
+    timeout = server.call.time_left() / 8
+    states = health.read_states(server.machine, group, timeout=timeout, sockets=False)
+    return any(state.processes for state in states)
+
+
+def _find_stuck(server: MailServer, group: Group) -> list[str]:
+    """Return the services that run without a socket, and open it only at another start."""
+    machine, stuck = server.machine, []
+    for state in health.read_states(machine, group, timeout=server.call.time_left() / 8):
+        if state.lacks_listener:
+            age = max(map(machine.processes.age, state.processes))
+            if age >= (partial.RETRY_AFTER if state.service.ready_when_active else STUCK_AFTER):
+                stuck.append(state.service.name)
+    return stuck
 
 
 def _read_guard_times(machine: Machine, group: Group) -> dict[str, float]:

@@ -27,7 +27,7 @@ from mailha.node import deliveries
 from mailha.node.files import FileLock, pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
-from mailha.services import disk_hang, health, records, silence
+from mailha.services import disk_hang, health, partial, records, silence
 from mailha.services.health import DOWN, STARTING, STOPPING, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, TERM, Manager, manager_of
@@ -84,6 +84,7 @@ def stop(server: MailServer) -> None:
                                 min(SECOND_LOCK_TIMEOUT, call.time_left() / 2))
             group = _stop_group(server)
         try:
+            partial.forget(call, machine)
             disk_hang.unresponsive_timer(call, machine).reset()
             silence.forget(call, machine)
             server.clean_up(group)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
+from mailha.agent import next_start
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
@@ -60,6 +61,12 @@ def monitor_unless_updating(call: Call, machine: Machine, monitor: Callable[[], 
         if not is_announced(call, machine):
             raise
     call.log.info("'mailha update' or 'mailha run' is at work, so the services are not checked")
+
+
+def validate_between_updates(call: Call, machine: Machine) -> None:
+    """Let a recurring monitor ask whether the next start would be refused, if that is due."""
+    if call.is_recurring and not any(map(machine.files.is_locked, LOCKS)):
+        next_start.validate_if_due(call, machine)
 
 
 def is_announced(call: Call, machine: Machine) -> bool:

@@ -20,6 +20,7 @@ from mailha.node.systemd import Unit
 from mailha.services import records
 from mailha.services.data import NotMounted, require
 from mailha.services.parameters import disk_timeout, optional_services
+from mailha.services.partial import Shortfall
 from mailha.services.service import SYSTEMD, Group, Listening, Service
 
 START_FAILS = "after a restart or a failover the server will not start, and no user will get mail"
@@ -53,6 +54,7 @@ class Validation:
         self.manager = manager
         self.units: dict[str, Unit] = {}
         self.mount_points: list[str] = []
+        self._blamed: dict[errors.MailhaError, str] = {}
 
     # Methods that a product overrides
 
@@ -97,14 +99,18 @@ class Validation:
                      optional_services(self._call), self.mount_points,
                      [name for name in self._all if name not in self.names])
 
-    def validate(self) -> Group:
+    def validate(self, shortfall: Shortfall | None = None) -> Group:
         """Return the group as this node would run it.
+
+        shortfall: is offered each finding that concerns only one service.
 
         Raises the first finding: errors.NotAllowedHere for software, units and configuration,
         errors.Failed for addresses and data.
         """
         for finding in self.findings():
-            raise finding
+            name = self._blamed.get(finding)
+            if not (name and shortfall and shortfall.accept([self.service(name)], finding)):
+                raise finding
         return self.group()
 
     def findings(self) -> Iterator[errors.MailhaError]:
@@ -113,7 +119,7 @@ class Validation:
         yield from self.configuration()
         yield from self.sharing()
         yield from self.addresses()
-        yield from self.data()
+        yield from map(errors.for_the_data, self.data())
 
     def software(self) -> Iterator[errors.MailhaError]:
         """Yield an error for each missing unit, or each missing program if units are not used."""
@@ -139,7 +145,7 @@ class Validation:
         try:
             records.refuse_sharing(self._machine, self.group())
         except errors.MailhaError as error:
-            yield error
+            yield errors.for_the_data(error)
 
     def addresses(self) -> Iterator[errors.MailhaError]:
         """Yield an error for each service with a listen address that is not on this node.
@@ -186,7 +192,13 @@ class Validation:
             self.names.remove(name)
             self._call.log.warning(f"optional service {name} is skipped: {finding}")
         else:
-            yield finding
+            yield self.of_service(name, finding)
+
+    def of_service(self, name: str, finding: errors.MailhaError) -> errors.MailhaError:
+        """Return a finding, and note that the other services can run in spite of it."""
+        if name in self.names:
+            self._blamed[finding] = name
+        return finding
 
     def resolved_service(self, name: str) -> Service:
         """Return a service as described by the profile, the configuration and its unit."""

@@ -28,9 +28,11 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import Unit
-from mailha.services import contents, flush_request, guards, health, records, silence, updating
+from mailha.services import (contents, flush_request, guards, health, managers, partial, records,
+                             silence, updating)
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
 from mailha.services.grace_period import FaultTimer
+from mailha.services.partial import Shortfall
 from mailha.services.service import SYSTEMD, Group, Service
 from mailha.site import closed_ports, mounts_agent, unit_guards
 from mailha.site.docker import engine
@@ -52,6 +54,9 @@ Backups and certbot stop a service for a moment.
 
 RECOVER_AFTER = 120.0
 """Seconds for which a mail server or MTA may be down before Pacemaker must recover it."""
+
+STUCK_AFTER = 60.0
+"""Seconds after which a missing unit that runs without its sockets is started again."""
 
 KILL_AFTER = 90.0
 """How long the units are given to stop, in seconds. This matches systemd's default."""
@@ -81,9 +86,15 @@ def _prepare(call: Call, machine: Machine) -> None:
 def start(call: Call, machine: Machine) -> None:
     """Start the units of one part, and wait until they listen.
 
-    The start fails only if a mail server or MTA does not come up. A typo in the configuration of a
-    web server must not stop the mail server on both nodes.
+    The start fails only if a mail server or MTA does not come up, and another node can try. A typo
+    in the configuration of a web server must not move the mail server.
     """
+    with partial.starting(call, machine) as shortfall:
+        _start(call, machine, shortfall)
+
+
+def _start(call: Call, machine: Machine, shortfall: Shortfall) -> None:
+    begin = machine.clock.wall()
     site, part = contents.read(machine), call.parameters["part"]
     if part == SERVICES:
         for problem in _merge_accounts(machine, site):
@@ -108,16 +119,34 @@ def start(call: Call, machine: Machine) -> None:
     _systemctl(call, machine, "reset-failed", names)
     _systemctl(call, machine, "start", names)
     is_essential = part in (MAILSERVER, MTA)
-    late = _wait_until_up(call, machine, units, call.time_left() - 2 if is_essential
-                          else min(READY_TIMEOUT, call.time_left() - 2))
-    if late and is_essential and any(unit.listens for unit in units if unit.name in late):
+    now = machine.clock.monotonic()
+    deadline = now + call.time_left() - 2
+    if is_essential:
+        deadline = shortfall.limit(deadline, names)
+    else:
+        deadline = min(deadline, now + READY_TIMEOUT)
+    late = _wait_until_up(call, machine, units, deadline - machine.clock.monotonic())
+    failed = [unit.name for unit in units if is_essential and unit.listens and unit.name in late]
+    if failed and not shortfall.is_last_node(failed):
         raise errors.Failed(_describe(late), remedy=_journal_hint(late))
+    for name in failed:
+        cause = managers.telling_line(machine, name, begin)
+        shortfall.add(_service(name, part), cause or f"it {late[name]}")
     if late:
         call.log.warning(f"{_describe(late)}; {_journal_hint(late)}")
     if part != contents.JOBS:
         flush_request.send(machine, call.log.warning, call.time_left() / 4)
-    if _is_docker(site, part):
-        docker.wait_until_ready(call, machine, site)
+    if _is_docker(site, part) and not failed:
+        try:
+            docker.wait_until_ready(call, machine, site)
+        except errors.Failed as error:
+            if not shortfall.is_last_node(names):
+                raise
+            call.log.warning(str(error))        # the monitor starts the container again
+
+
+def _service(unit: str, part: str) -> Service:
+    return Service(unit, unit, receives_mail=part == MAILSERVER)
 
 
 def _merge_accounts(machine: Machine, site: Contents) -> list[str]:
@@ -208,6 +237,7 @@ def stop(call: Call, machine: Machine) -> None:
     for name in patterns:
         _downtime(call, machine, name).reset()
     silence.forget(call, machine)
+    partial.forget(call, machine)
     if call.parameters["part"] == SERVICES:
         with contextlib.suppress(errors.Failed):    # a failed stop would fence the node
             deferral.end_for_users(machine)
@@ -317,8 +347,12 @@ def _monitor(call: Call, machine: Machine) -> None:
                                    [unit for unit in units if unit.daemon or unit.listens
                                     or not unit.name.endswith(".service")])
         missing_users = _retry_missing_users(call, machine, site)
+        state = _review_missing_units(call, machine, units, down)
     except errors.MailhaError as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
+    if state.missing:
+        raise state.degraded()
+    updating.validate_between_updates(call, machine)
     if not down:
         if _is_docker(site, call.parameters["part"]) and engine.is_running(machine):
             containers.monitor(call, machine, site)
@@ -328,8 +362,28 @@ def _monitor(call: Call, machine: Machine) -> None:
     if call.parameters["part"] in (MAILSERVER, MTA) and not _is_updating(machine) and any(
             unit.listens and _downtime(call, machine, unit.name).seconds() >= RECOVER_AFTER
             for unit in units if unit.name in down):
-        raise errors.Failed(_describe(down), remedy=_journal_hint(down))
+        if not partial.must_not_fail(call, machine):
+            raise errors.Failed(_describe(down), remedy=_journal_hint(down))
     raise errors.Degraded(_describe(down), remedy=_journal_hint(down))
+
+
+def _review_missing_units(call: Call, machine: Machine, units: Sequence[SiteUnit],
+                          down: Mapping[str, str]) -> partial.State:
+    """Return which of the units that the start went on without are still missing."""
+    state = partial.read(machine, call.resource)
+    if not state.missing:
+        return state
+    sockets = ports_and_paths(machine.sockets)
+    shortfall = Shortfall(call, machine, is_retry=True)
+    for unit in units:
+        if unit.name in state.missing and (unit.name in down or not unit.listens_on_any(sockets)):
+            shortfall.add(_service(unit.name, call.parameters["part"]), state.missing[unit.name])
+    is_due = machine.clock.monotonic() - state.tried_at >= STUCK_AFTER
+    if is_due and not _is_updating(machine):
+        # A restart of Docker would end the containers that work.
+        active = machine.systemd.active(list(shortfall.missing), timeout=call.time_left() / 4)
+        _systemctl(call, machine, "restart", sorted(active.keys() - set(engine.OWN_UNITS)))
+    return shortfall.save() if is_due or shortfall.missing != state.missing else state
 
 
 def _restart_dead_units(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[str, str]:
@@ -368,7 +422,13 @@ def _restart_dead_units(call: Call, machine: Machine, units: Sequence[SiteUnit])
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the errors that would prevent a start on this node."""
     try:
-        contents.read(machine)
+        part = call.parameters["part"]
+        names = [unit.name for unit in contents.read(machine).of_part(part) if unit.listens]
+        if part in (MAILSERVER, MTA) and machine.systemd.running():
+            for name, unit in machine.systemd.units(names, timeout=call.time_left() / 4).items():
+                if unit.load != "loaded":
+                    yield errors.NotInstalled(f"{name} {_describe_problem(unit)}",
+                                              remedy="unmask it, or install it again")
     except errors.MailhaError as error:
         yield error
 
@@ -441,7 +501,8 @@ that the administrator has stopped is started again after a minute. While dpkg o
 nothing is started. A dead service never causes a restart of the mail server or a failover.
 
 The mailserver and mta parts are the exception: they fail if a listening unit does not start, or is
-down for two minutes. Pacemaker then restarts the resource or fails over.
+down for two minutes. Pacemaker then restarts the resource or fails over. If no other node can try,
+start succeeds without that unit, and monitor reports "degraded" until it has started it.
 
 stop stops the units, and all other units in their packages. Processes that are still running after
 90 seconds are killed. Exim's SMTP sessions and queue runners end at once, but its deliveries may

@@ -12,16 +12,13 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
+from mailha.services import managers
 from mailha.site import units
 
 MAX_RESTARTS = 3
 """A unit that systemd restarts slowly never reaches the state "failed"."""
 
 MAX_LINE = 240
-
-_ERROR = re.compile(r"(?i)\b(error|fatal|emerg|crit(ical)?|panic)\b(?![./])")
-_TROUBLE = re.compile(r"(?i)\b(fail(ed|ure)|cannot|can't|could not|unable|denied|no such|"
-                      r"not found)\b|Error:")
 
 _REMEDIES = (
     ("address already in use", "stop the program that uses the same port on {node}"),
@@ -68,7 +65,7 @@ def explain(node: Node, unit: str, problem: str, since: int) -> errors.Failed:
     since: the time before its start; 0 if that is unknown.
     """
     lines = node.call(_log, unit=unit, since=since)
-    cause = [*filter(_ERROR.search, lines), *filter(_TROUBLE.search, lines), ""][0]
+    cause = managers.find_cause(lines)
     if cause:
         problem += f'; its first error: "{cause[:MAX_LINE]}"'
     if lines and lines[-1] != cause:

@@ -258,7 +258,7 @@ def serving_node(node: Node, site: Site) -> str:
             required.add(resource.name)
     status = Cluster(node).status()
     for name in status.nodes:
-        if is_running_on(status, required, name):
+        if is_running_on(status, required, name) and required.isdisjoint(status.partial):
             return name
     return ""
 

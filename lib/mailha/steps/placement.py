@@ -138,6 +138,8 @@ class MailPlacement:
         if node == target and not failures:  # the start was only slow
             return self._describe_companions(self.status(), target)
         state = f"they are running on {node} {'again' if node == origin else 'now'}"
+        for name, lack in self.status().partial.items():
+            state += f", but '{name}' is {lack}"
         raise MovedBack(f"{reason}; {state}", remedy=CLEANUP_REMEDY if failures else "")
 
     def restore(self, home: str) -> str:

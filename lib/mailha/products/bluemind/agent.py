@@ -14,7 +14,7 @@ from mailha.cluster.manual_calls import join_cluster
 from mailha.products.bluemind.mailserver import BlueMind
 from mailha.products.bluemind.profile import CONFIGURATION_DIRECTORY, DOCUMENTS, RELEASES, SERVICES
 from mailha.products.bluemind.validation import findings
-from mailha.services import guards, updating
+from mailha.services import guards, partial, updating
 from mailha.services.actions import actions, with_fencing
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
@@ -112,6 +112,8 @@ mailbox is damaged, or if that unit has failed.
 
 stop succeeds when no process is left. PostgreSQL and bm-core are killed only at the end of the
 timeout. Other services are killed after 90 s, or after 30 s if they write no data.
+
+{partial.DESCRIPTION}
 
 {updating.DESCRIPTION}
 

@@ -41,6 +41,8 @@ _NOT_INSTALLED_TIMEOUT = 10.0
 class BlueMind(MailServer):
     """One invocation of ocf:mailha:bluemind."""
 
+    validates_while_running = True
+
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
         self._version: Version | None = None
@@ -65,7 +67,7 @@ class BlueMind(MailServer):
     def validate(self) -> Group:
         """Return the group as this node would run it."""
         validation = BlueMindValidation(self.call, self.machine)
-        group = validation.validate()
+        group = validation.validate(self.shortfall)
         self._version = validation.version
         return group
 
@@ -178,11 +180,11 @@ class BlueMind(MailServer):
         if self._not_installed_since is None:
             self._not_installed_since = now
         if now - self._not_installed_since >= _NOT_INSTALLED_TIMEOUT:
-            raise errors.NotAllowedHere(
+            raise errors.for_the_data(errors.NotAllowedHere(
                 "bm-core reports that it is not installed (state NOT_INSTALLED): its database "
                 "has no record of this installation, and any visitor could create a new one",
                 remedy=f"compare {self.call.parameters['config_dir']}/mcast.id with the file on "
-                       "the last active node, and check which database bm-core uses")
+                       "the last active node, and check which database bm-core uses"))
 
     def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last log message of a dead service, or why systemd did not start it."""
@@ -198,7 +200,7 @@ class BlueMind(MailServer):
                         f"{bluemind_group.disabled_marker_path(self.call, service.unit)} exists")
             return "systemd has skipped its start, because a condition failed: see 'systemctl " \
                    f"status {shlex.quote(service.unit)}'"
-        message = managers.last_line(self.machine, service.unit, self.begin)
+        message = managers.telling_line(self.machine, service.unit, self.begin)
         if unit is not None and unit.result != "success":
             return f"{message} (systemd: {unit.result})" if message else f"systemd: {unit.result}"
         return message

@@ -97,10 +97,10 @@ _SERVICES = mark_individual_restarts((
     Service("kafka", "bm-kafka-broker.service", since=(5, 0), in_every_build=False,
             needs=("zookeeper",), touches_data=True),
     Service(CORE, "bm-core.service", until=(5, 0), needs=_NEEDED_BY_CORE,
-            after=_STARTED_BEFORE_CORE, touches_data=True,
+            after=_STARTED_BEFORE_CORE, touches_data=True, receives_mail=True,
             stop_timeout=0, main=_CORE_MAIN, listens=_listening_on("http", STATE_PORT)),
     Service(CORE, "bm-core.service", since=(5, 0), needs=_NEEDED_BY_CORE,
-            after=_STARTED_BEFORE_CORE, touches_data=True,
+            after=_STARTED_BEFORE_CORE, touches_data=True, receives_mail=True,
             stop_timeout=0, main=_CORE_MAIN, listens=_listening_on("http", STATE_PORT),
             extra_banners=_listening_on("imap", 1143) + _listening_on("pop3", 1110)
             + _listening_on("lmtp", 2400)),
@@ -111,10 +111,11 @@ _SERVICES = mark_individual_restarts((
     Service("milter", "bm-milter.service", after=("ysnp",),
             main="net.bluemind.milter.milter", listens=_listening_on("milter", 2500)),
     Service("cyrus", "bm-cyrus-imapd.service", until=(5, 0), needs=_NEEDS_CORE, after=("ysnp",),
-            touches_data=True, masters=MASTERS,
+            touches_data=True, receives_mail=True, masters=MASTERS,
             listens=_listening_on("imap", 1143) + _listening_on("lmtp", 24)),
     Service("lmtpd", "bm-lmtpd.service", until=(5, 0), after=("ysnp", "cyrus"),
-            touches_data=True, main="net.bluemind.lmtp.id1", listens=_listening_on("lmtp", 2400)),
+            touches_data=True, receives_mail=True, main="net.bluemind.lmtp.id1",
+            listens=_listening_on("lmtp", 2400)),
     Service("postfix", "postfix.service", after=("ysnp", "milter", "lmtpd"),
             touches_data=True, leader="master", listens=_listening_on("smtp", 25)),
     Service("hps", "bm-hps.service", until=(5, 0), needs=_NEEDS_CORE,
@@ -141,8 +142,9 @@ _SERVICES = mark_individual_restarts((
     Service("xivobridge", "bm-xivobridge.service", since=(4, 0), optional=True,
             needs=_NEEDS_CORE, main="net.bluemind.xivo"),
     Service("php-fpm", "bm-php-fpm.service", optional=True, needs=_NEEDS_CORE),
+    # With /etc/nginx/bm-nginx-use-proxy-protocol, port 443 disconnects a client that is no proxy.
     Service("nginx", "bm-nginx.service", other_units=("nginx.service",),
-            after=("webserver", "hps", "cyrus"), listens=_listening_on("http", 443)),
+            after=("webserver", "hps", "cyrus"), listens=_listening_on("tls", 443)),
     # In late 4.x the sync clients report new mail from Cyrus to bm-core. Without them, bm-core
     # shows no new mail.
     *(Service(f"syncclient{number}", f"bm-cyrus-syncclient@{number}.service",

@@ -20,6 +20,7 @@ from mailha.products.bluemind.profile import ReleaseProfile
 from mailha.services import synchronous
 from mailha.services.data import NotMounted
 from mailha.services.parameters import disk_timeout, optional_services
+from mailha.services.partial import Shortfall
 from mailha.services.service import Group, Service
 from mailha.services.validation import Validation
 
@@ -59,9 +60,9 @@ class BlueMindValidation(Validation):
         unit = self._units[name].name if name in self._units else self._profile(name).unit
         return service(self._profile(name), unit, lmtp_apart=LMTPD in self.names)
 
-    def validate(self) -> Group:
+    def validate(self, shortfall: Shortfall | None = None) -> Group:
         """Return the group as this node would run it."""
-        return with_programs(self._call, self._machine, super().validate())
+        return with_programs(self._call, self._machine, super().validate(shortfall))
 
     def package(self, name: str) -> str:
         """Return the package for a service. It has the same name as the unit."""
@@ -106,7 +107,8 @@ class BlueMindValidation(Validation):
         if not self._runs_java():
             return
         for name in profile.FILES:
-            yield from self._check_file(name)
+            for finding in self._check_file(name):
+                yield self.of_service(profile.CORE, finding)
         location = f"{self._config_directory}/{SERVER_UID_FILE}"
         if self.release.first >= (4, 0) and not self._machine.files.exists(location):
             self._call.log.warning(f"{location} does not exist, so BlueMind calls this server "
@@ -118,11 +120,11 @@ class BlueMindValidation(Validation):
                 "which takes time and disk space and cannot be undone")
         clone = f"{self._config_directory}/{CLONE_MARKER}"
         if self._machine.files.exists(clone):
-            yield errors.NotAllowedHere(
+            yield errors.for_the_data(errors.NotAllowedHere(
                 f"{clone} exists: this node is a clone in BlueMind's own replication, and would "
                 "become a second master",
                 remedy="end the replication, or remove the file if it came with a copy of /etc "
-                       "from another machine")
+                       "from another machine"))
 
     def addresses(self) -> Iterator[errors.MailhaError]:
         """Yield an error for each address in bm.ini that is not on this node.
@@ -145,11 +147,11 @@ class BlueMindValidation(Validation):
                                        "address of this node")
                 continue
             if problem:
-                yield errors.Failed(
+                yield self.of_service(profile.CORE, errors.Failed(
                     f"{path} sets {key} = {value}, which {problem}",
                     remedy="let the cluster add the floating address first (ocf:heartbeat:IPaddr2, "
                            "earlier in the group); do not use a node's own address in this file, "
-                           "because it is the same on all nodes")
+                           "because it is the same on all nodes"))
 
     def directories(self) -> Iterator[str]:
         """Yield the directories of this release that must be mounted."""
@@ -232,10 +234,10 @@ class BlueMindValidation(Validation):
             if not is_disabled(self._call, self._machine, self._units[name].name):
                 continue
             if name == profile.CORE:
-                yield errors.NotAllowedHere(
+                yield errors.for_the_data(errors.NotAllowedHere(
                     f"{path} keeps bm-core from starting: BlueMind writes this file when it is "
                     "demoted, and a copy of /etc/bm brings it to the other node",
-                    remedy=f"remove {path} if this node should run BlueMind")
+                    remedy=f"remove {path} if this node should run BlueMind"))
             else:
                 self.names.remove(name)
                 log = self._call.log

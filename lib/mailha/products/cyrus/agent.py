@@ -12,7 +12,7 @@ from mailha.node.sockets import canonical
 from mailha.products.cyrus.mailserver import Cyrus
 from mailha.products.cyrus.profile import USER
 from mailha.products.cyrus.validation import findings
-from mailha.services import guards, updating
+from mailha.services import guards, partial, updating
 from mailha.services.actions import actions, with_fencing
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
@@ -132,6 +132,8 @@ behind by a crash. It does not touch other instances.
 With several instances, systemd runs each one as mailha-cyrus@RESOURCE.service, which comes with
 this package and is never enabled. The distribution's cyrus-imapd.service must not run on these
 nodes, because it would listen on every address.
+
+{partial.DESCRIPTION}
 
 {guards.DESCRIPTION}
 

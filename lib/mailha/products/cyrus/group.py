@@ -91,7 +91,7 @@ class CyrusInstance:
         places: where the instance listens, if cyrus.conf has been read.
         """
         if not self.configuration:
-            return Service(NAME, unit=self.unit, touches_data=True)
+            return Service(NAME, unit=self.unit, touches_data=True, receives_mail=True)
         # The master looks up commands without a path in a compiled-in directory, which may differ
         # from the master's own directory.
         master_directories = [self.program.rpartition("/")[0]] if self.program \
@@ -104,7 +104,7 @@ class CyrusInstance:
             NAME, unit=self.unit, program=self.program, configuration=self.configuration,
             default_configuration=profile.CONFIGURATION, option="-C",
             arguments=("-C", self.configuration, "-M", self.services, "-p", self.pid_file),
-            helpers=helpers,
+            helpers=helpers, receives_mail=True,
             tools=[f"{path}/{name}" for path in search_path for name in profile.TOOLS],
             listens=[Listening(place.speaks, ANY_ADDRESS if self.alone else canonical(place.host),
                                place.port) for place in places if place.stream and not place.path],

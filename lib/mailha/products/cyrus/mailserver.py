@@ -45,6 +45,8 @@ Postfix must be able to traverse them to reach the LMTP socket.
 class Cyrus(MailServer):
     """One call of ocf:mailha:cyrus."""
 
+    validates_while_running = True
+
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
         self._validation = CyrusValidation(call, machine)
@@ -183,7 +185,8 @@ class Cyrus(MailServer):
     def prepare_start(self, group: Group) -> None:
         """Create the directories that Cyrus expects, and write the unit's environment file."""
         machine, instance = self.machine, self._validation.instance
-        self._prepare_upgrade()
+        with errors.protecting_data():
+            self._prepare_upgrade()
         self._make_directories()
         try:
             self._provide_logins()

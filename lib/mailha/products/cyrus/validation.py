@@ -20,6 +20,7 @@ from mailha.products.cyrus.imapd import (SIEVE_DEFAULT, TRANSIENT, Configuration
                                          ConfigurationMissing, ConfigurationUnusable, Imapd)
 from mailha.services import records
 from mailha.services.parameters import disk_timeout
+from mailha.services.partial import Shortfall
 from mailha.services.service import SYSTEMD, Group, Listening, Service
 from mailha.services.validation import START_FAILS, Validation
 
@@ -86,11 +87,11 @@ class CyrusValidation(Validation):
         if self.instance.data:
             yield from self.data()
         yield from self.configuration()
-        yield from self.sharing()
+        yield from map(errors.for_the_data, self.sharing())
         yield from self.addresses()
         yield from self._ports_in_use()
 
-    def validate(self) -> Group:
+    def validate(self, shortfall: Shortfall | None = None) -> Group:
         """Return the group as this node would run it.
 
         Raises the first finding. Any further configuration errors are logged, so that the
@@ -184,7 +185,8 @@ class CyrusValidation(Validation):
             yield from self.data()
         try:
             files.require_owner(machine, imapd, call.parameters["user"], disk_timeout(call))
-            files.require_list_of_mailboxes(machine, imapd, disk_timeout(call))
+            with errors.protecting_data():
+                files.require_list_of_mailboxes(machine, imapd, disk_timeout(call))
         except errors.MailhaError as error:
             yield error
         yield from self._missing_files(imapd)

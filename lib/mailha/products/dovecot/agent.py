@@ -8,7 +8,7 @@ from mailha.agent.values import Boolean
 from mailha.cluster.manual_calls import join_cluster
 from mailha.products.dovecot.mailserver import Dovecot
 from mailha.products.dovecot.validation import findings
-from mailha.services import guards, updating
+from mailha.services import guards, partial, updating
 from mailha.services.actions import actions, with_fencing
 from mailha.services.parameters import MANUAL_NODE, require_stonith
 
@@ -41,6 +41,8 @@ The stop action terminates every Dovecot process, including those whose master h
 verifies that no process is still using the disk. The master sleeps for a second before it exits. If
 no process that opens mailboxes is left, the agent ends that sleep with SIGUSR2. A running
 dovecot-lda gets 10 seconds to finish. A dovecot-lda or doveadm that starts later is left alone.
+
+{partial.DESCRIPTION}
 
 {updating.DESCRIPTION}
 

@@ -51,6 +51,8 @@ CIB_TIMEOUT = 10.0
 class Dovecot(MailServer):
     """One call of ocf:mailha:dovecot."""
 
+    validates_while_running = True
+
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
         self._validation = DovecotValidation(call, machine)

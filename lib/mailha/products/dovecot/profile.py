@@ -23,7 +23,7 @@ _TOOLS = ("dovecot-lda", "deliver")
 
 SERVICE = Service(
     NAME, "dovecot.service", touches_data=True, ready_when_active=True, program="/usr/sbin/dovecot",
-    configuration=CONFIGURATION, default_configuration=CONFIGURATION,
+    receives_mail=True, configuration=CONFIGURATION, default_configuration=CONFIGURATION,
     helpers=[f"{path}/{name}" for path in _PROGRAM_DIRECTORIES for name in _DAEMONS],
     tools=["/usr/bin/doveadm",
            *(f"{path}/{name}" for path in _PROGRAM_DIRECTORIES for name in _TOOLS)],

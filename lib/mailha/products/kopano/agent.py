@@ -15,7 +15,7 @@ from mailha.products.kopano.mailserver import Kopano
 from mailha.products.kopano.profile import (CONFIGURATION_DIRECTORY, DATA_DIRECTORY,
                                             DEFAULT_SERVICES, PROGRAM_DIRECTORY, SERVICES)
 from mailha.products.kopano.validation import findings
-from mailha.services import guards, updating
+from mailha.services import guards, partial, updating
 from mailha.services.actions import actions, with_fencing
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
@@ -98,6 +98,8 @@ it, or if another service has died five times within ten minutes.
 stop succeeds when no process is left. It sends one SIGTERM to each service, and kills a service
 that does not exit within 3 to 90 s. A server that is upgrading its database is killed only at the
 end of the timeout. The start and stop timeouts are long, so that an upgrade is not interrupted.
+
+{partial.DESCRIPTION}
 
 {guards.DESCRIPTION}
 Disable the units to avoid a warning.

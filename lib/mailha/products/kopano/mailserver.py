@@ -36,6 +36,8 @@ SHARE_OF_ATTACHMENTS = 0.1
 class Kopano(MailServer):
     """One invocation of ocf:mailha:kopano."""
 
+    validates_while_running = True
+
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
         self._configurations: dict[str, ServiceConfiguration] = {}
@@ -78,7 +80,7 @@ class Kopano(MailServer):
     def validate(self) -> Group:
         """Return the group as this node would run it, and keep its configuration."""
         validation = KopanoValidation(self.call, self.machine)
-        group = validation.validate()
+        group = validation.validate(self.shortfall)
         self._configurations = validation.configurations
         return group
 
@@ -205,9 +207,9 @@ class Kopano(MailServer):
             # As a daemon the server exits with status 0, so only its log shows this error.
             if release is not None:
                 release.retract()
-            raise errors.NotAllowedHere(
+            raise errors.for_the_data(errors.NotAllowedHere(
                 f"{service.name} refuses data from a newer version: {message}",
-                remedy="update Kopano on this node to the version of the other node")
+                remedy="update Kopano on this node to the version of the other node"))
         if logs.reports_wrong_configuration(message) and configuration is not None:
             raise errors.NotAllowedHere(
                 f"{service.name} refuses its configuration {configuration.path}: {message}",

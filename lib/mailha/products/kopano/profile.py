@@ -22,7 +22,7 @@ _CORE = (
     # During a database upgrade it is allowed the full timeout of the stop action
     # (Kopano.must_not_interrupt).
     Service("server", "kopano-server.service", touches_data=True, stop_timeout=65,
-            blocks_others=True),
+            blocks_others=True, receives_mail=True),
     # The index is on the data disk, and two writers corrupt it. With "--reindex" the program only
     # sends a request to the running daemon.
     Service("search", "kopano-search.service", _NEEDS_SERVER, touches_data=True,
@@ -35,7 +35,7 @@ _CORE = (
     # At a stop, with process_model = thread, it waits 30 s for idle sessions and leaked threads
     # (busy.py). Killing it earlier is safe, because Postfix retries a delivery that got no reply.
     Service("dagent", "kopano-dagent.service", _NEEDS_SERVER, stop_timeout=5, arguments=("-l",),
-            daemon_options=("-l", "--listen", "-d", "--daemonize")),
+            daemon_options=("-l", "--listen", "-d", "--daemonize"), receives_mail=True),
     Service("monitor", "kopano-monitor.service", _NEEDS_SERVER),
     # At a stop, the gateway disconnects its clients at once and then idles for 10 s (measured), so
     # it can be killed early.

@@ -10,7 +10,9 @@ may be configured with a different socket.
 
 from __future__ import annotations
 
+import functools
 import shlex
+from typing import Collection, Iterator
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.values import Name, Path
@@ -23,14 +25,16 @@ from mailha.node.machine import Machine
 from mailha.products.mariadb import data_directory, database, durability, release
 from mailha.products.mariadb.database import DatabaseAddress
 from mailha.products.mariadb.durability import Danger
-from mailha.services import (data, disk_hang, guards, health, managers, records, renames, silence,
-                             updating)
+from mailha.services import (data, disk_hang, guards, health, managers, partial, records, renames,
+                             silence, updating)
 from mailha.services.grace_period import FaultTimer
 from mailha.services.health import STARTING, STOPPING
 from mailha.services.launch import Launcher
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import SystemdManager
+from mailha.services.partial import Shortfall
 from mailha.services.service import SYSTEMD, Group, Service
+from mailha.services.start import stop_failed
 from mailha.services.stop import stop
 
 USER = b"root"
@@ -76,38 +80,82 @@ def _start(call: Call, machine: Machine) -> None:
     lock = records.lock(machine, call.resource, call.time_left() / 4)
     try:
         records.clear_stop_request(machine, call.resource)
-        name = _unit(call)
+        with partial.starting(call, machine) as shortfall:
+            _launch(call, machine, shortfall, deadline)
+    finally:
+        lock.release()
+
+
+def _launch(call: Call, machine: Machine, shortfall: Shortfall, deadline: float) -> None:
+    """Start the server, or add it to the shortfall. A monitor repeats this while it is missing."""
+    begin = machine.clock.wall()
+    try:
+        group, manager = _check_and_guard(call, machine)
+        with errors.protecting_data():
+            # An instance of the template has settings of its own, so its directory is unknown.
+            is_instance = "@" in group.services[0].unit
+            replaced = None if is_instance else release.check_and_record(call, machine)
+    except errors.MailhaError as error:
+        if shortfall.is_retry:
+            shortfall.add(SERVICE, str(error))
+        elif not shortfall.accept([SERVICE], error):
+            raise
+        records.remove_or_warn(call, machine)       # the guard blocks the unit again
+        return
+
+    def explain(service: Service) -> str:
+        message = _first_error(machine, service.unit, begin)
+        if replaced and release.REFUSES_CRASHED_DATA in message:
+            raise errors.for_the_data(errors.Failed(
+                f"{service.name} exited right after its start; last log line: {message}"))
+        return message
+
+    launcher = Launcher(machine, group, manager, deadline=deadline, log=call.log, explain=explain,
+                        full_disk=lambda: _full_disk(call, machine), shortfall=shortfall)
+    try:
+        launcher.run()
+    except errors.ActionTimedOut as error:
+        [state] = health.read_states(machine, group, timeout=1.0, sockets=False)
+        if state.phase == STARTING and state.processes:
+            call.log.warning(f"{error.reason}; startup continues in the background")
+        elif not launcher.go_on_without_late(error):
+            raise
+    except errors.MailhaError as error:
+        if replaced and release.REFUSES_CRASHED_DATA in str(error):
+            release.retract(call, machine, replaced)
+        raise
+    stop_failed(MariaDB(call, machine), group.only(launcher.failed))
+
+
+def _check_and_guard(call: Call, machine: Machine) -> tuple[Group, SystemdManager]:
+    """Raise the first finding, or else write the record and the guard."""
+    for finding in findings(call, machine):
+        raise finding
+    _unresponsive_timer(call, machine).reset()
+    FaultTimer(call, machine, SETTINGS_DIRECTORY, call.resource).reset()
+    # Use the unit's real name instead of an alias. The drop-in that keeps the unit from starting
+    # outside the cluster is written under this name, and systemd must find it.
+    name = _unit(call)
+    unit = machine.systemd.units([name], timeout=call.time_left() / 4)[name]
+    group = _group(call, machine, unit.name)
+    manager = SystemdManager(machine, group)
+    manager.prepare(call.time_left() / 4)
+    return group, manager
+
+
+def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
+    """Yield the problems that would make a start fail on this node."""
+    name = _unit(call)
+    try:
         unit = machine.systemd.units([name], timeout=call.time_left() / 4)[name]
         if unit.load in ("masked", "not-found"):
             raise errors.NotInstalled(f"the unit {name} is {unit.load} on this node",
                                       remedy="install MariaDB, or correct the 'unit' parameter")
         if call.in_cluster:
-            _require_cluster_disk(call, machine)
-        _unresponsive_timer(call, machine).reset()
-        FaultTimer(call, machine, SETTINGS_DIRECTORY, call.resource).reset()
-        # Use the unit's real name instead of an alias. The drop-in that keeps the unit from
-        # starting outside the cluster is written under this name, and systemd must find it.
-        group = _group(call, machine, unit.name)
-        manager = SystemdManager(machine, group)
-        begin = machine.clock.wall()
-        manager.prepare(call.time_left() / 4)
-        # An instance of the template has settings of its own, so its directory is unknown.
-        replaced = None if "@" in unit.name else release.check_and_record(call, machine)
-        try:
-            Launcher(machine, group, manager, deadline=deadline, log=call.log,
-                     explain=lambda service: _first_error(machine, service.unit, begin),
-                     full_disk=lambda: _full_disk(call, machine)).run()
-        except errors.ActionTimedOut as error:
-            [state] = health.read_states(machine, group, timeout=1.0, sockets=False)
-            if state.phase != STARTING or not state.processes:
-                raise
-            call.log.warning(f"{error.reason}; startup continues in the background")
-        except errors.MailhaError as error:
-            if replaced and release.REFUSES_CRASHED_DATA in str(error):
-                release.retract(call, machine, replaced)
-            raise
-    finally:
-        lock.release()
+            with errors.protecting_data():
+                _require_cluster_disk(call, machine)
+    except errors.MailhaError as error:
+        yield error
 
 
 def _require_cluster_disk(call: Call, machine: Machine) -> None:
@@ -172,21 +220,26 @@ def _stop(call: Call, machine: Machine) -> None:
 
 
 def _monitor(call: Call, machine: Machine) -> None:
+    retry = functools.partial(_launch, call, machine)
+    check = functools.partial(_check, call, machine)
     silence.limit_monitor(call, machine, lambda: updating.monitor_unless_updating(
-        call, machine, lambda: _check(call, machine)))
+        call, machine, lambda: partial.monitor(call, machine, retry, check)))
 
 
-def _check(call: Call, machine: Machine) -> None:
+def _check(call: Call, machine: Machine, missing: Collection[str]) -> None:
     """Return normally if the server responds. A probe checks only that the unit has a process.
 
     Raises errors.NotRunning if the server is stopped, or errors.Failed if it has been unresponsive
     for too long. Raises errors.Degraded until then, and for any other fault in a running server.
     """
+    if missing:
+        return
     [state] = health.read_states(machine, _group(call, machine), timeout=call.time_left() / 3,
                                  sockets=False)
     in_transition = state.phase in (STARTING, STOPPING)
     if not state.processes:
         if call.is_probe or state.unit is not None and not in_transition:
+            _go_on_without_server(call, machine, state.reason)
             raise errors.NotRunning(state.reason)
         raise errors.Degraded(state.reason if in_transition else "systemd does not respond, and "
                               f"the usual cgroup of {_unit(call)} has no process",
@@ -203,8 +256,19 @@ def _check(call: Call, machine: Machine) -> None:
     _check_banner(call, machine)
     if disk_full is not None:
         raise disk_full
+    updating.validate_between_updates(call, machine)
     if call.in_cluster:
         _check_settings(call, machine)
+
+
+def _go_on_without_server(call: Call, machine: Machine, reason: str) -> None:
+    """Raise errors.Degraded if the next monitors must restart the server, not Pacemaker."""
+    if call.is_probe or not records.is_active(machine, call.resource):
+        return
+    if partial.must_not_fail(call, machine):
+        shortfall = Shortfall(call, machine, is_retry=True)
+        shortfall.add(SERVICE, reason)
+        raise shortfall.save().degraded()
 
 
 def _check_banner(call: Call, machine: Machine) -> None:
@@ -362,6 +426,8 @@ stop succeeds when no process of the unit is left. It kills the processes shortl
 timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB recovers
 from that as it does from a power cut.
 
+{partial.DESCRIPTION}
+
 {updating.DESCRIPTION}
 
 {guards.DESCRIPTION}
@@ -390,5 +456,6 @@ of these that exists: /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.soc
         Action("monitor", _monitor, timeout=100, interval=20),
         Action("reload-agent", reload_agent, timeout=20),
     ),
+    findings=lambda call, machine: findings(call, machine) if machine.systemd.running() else (),
     before=_prepare,
 )

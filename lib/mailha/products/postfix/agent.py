@@ -4,20 +4,22 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 from functools import cached_property
-from typing import Mapping, Sequence
+from typing import Iterator, Mapping, Sequence
 
-from mailha.agent.declaration import Agent, Parameter
+from mailha.agent.declaration import Agent, Call, Parameter
 from mailha.agent.values import Path
 from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node import paths
 from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
 from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import SystemdUnavailable, Unit
 from mailha.products.postfix import busy, integrity, listeners, queue
-from mailha.services import guards, records, updating
+from mailha.services import data, guards, partial, records, updating
 from mailha.services.actions import actions, with_fencing
 from mailha.services.banners import BadBanner
 from mailha.services.mailserver import MailServer
@@ -37,6 +39,7 @@ DEFAULT_QUEUE = "/var/spool/postfix"
 class Postfix(MailServer):
     """One invocation of ocf:mailha:postfix."""
 
+    validates_while_running = True
     _is_check_postponed = False
 
     @cached_property
@@ -62,8 +65,15 @@ class Postfix(MailServer):
                 f"the unit {unit} is {state.load} on this node",
                 remedy=f"install postfix, or run 'systemctl unmask {shlex.quote(unit)}'")
         timeout, sockets = disk_timeout(self.call), ports_and_paths(self.machine.sockets)
-        return self._group(unit, queue.directory(self.machine, timeout),
-                           listeners.read(self.machine, timeout, sockets))
+        group = self._group(unit, queue.directory(self.machine, timeout),
+                            listeners.read(self.machine, timeout, sockets))
+        shared_queue = self.call.parameters["queue_dir"]
+        if paths.locate(self.machine, shared_queue, timeout).mount.mount_point == "/":
+            raise data.NotMounted(
+                f"{shared_queue} is on the root file system, but the queue must move with the mail",
+                remedy="mount the mail disk first, with a Filesystem resource and an order "
+                "constraint")
+        return group
 
     def touches_data(self) -> bool:
         """Return True: two instances on the shared queue would send mail twice and damage it."""
@@ -80,12 +90,6 @@ class Postfix(MailServer):
         """Mount the shared queue. Raises errors.Failed."""
         [local_queue] = group.mount_points
         shared_queue = self.call.parameters["queue_dir"]
-        mount = paths.locate(self.machine, shared_queue, disk_timeout(self.call)).mount
-        if mount.mount_point == "/":
-            raise errors.Failed(
-                f"{shared_queue} is on the root file system, but the queue must move with the mail",
-                remedy="mount the mail disk first, with a Filesystem resource and an order "
-                "constraint")
         timeout = self.call.time_left() / 4
         if self.call.in_cluster:
             freshness.assess_before_start(self.machine, self.call.node, self.call.log.warning,
@@ -151,6 +155,15 @@ class Postfix(MailServer):
             ready_when_active=True)], mount_points=[local_queue])
 
 
+def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
+    """Yield the problem that would make a start fail. Only root on a booted node can tell."""
+    try:
+        if not os.geteuid() and machine.systemd.running():
+            Postfix(call, machine).validate()
+    except errors.MailhaError as error:
+        yield error
+
+
 def unit_name(units: Mapping[str, Unit]) -> str:
     """Return the unit that runs Postfix itself.
 
@@ -201,6 +214,8 @@ On the standby, mailha-postfix.service sends mail from local programs, such as c
 floating address. For mail to other domains, the addresses of the nodes must be in mynetworks on the
 active node; 'mailha setup' adds them.
 
+{partial.DESCRIPTION}
+
 {guards.DESCRIPTION}
 
 {updating.DESCRIPTION}""",
@@ -215,6 +230,6 @@ A directory on the mail disk. Postfix creates its queue in it at the first start
         MANUAL_NODE,
     ),
     actions=actions(Postfix, to_start=180, to_stop=120),
-    findings=with_fencing(),
+    findings=with_fencing(findings),
     before=join_cluster,
 )

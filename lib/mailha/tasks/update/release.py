@@ -110,7 +110,9 @@ def _run_in_unit(machine: Machine, terminal: Terminal, ignored: Collection[str])
         state = "Mail is down"
         with contextlib.suppress(errors.Failed):
             placement = MailPlacement(local(machine))
-            if node := placement.serving(placement.wait()):
+            status = placement.wait()
+            node = placement.serving(status)
+            if node and placement.service.server not in status.partial:
                 state = f"The mail services are running on {node}"
         return f"{error}. {state}. Fix the cause, and run '{RELEASE_COMMAND}' again."
 

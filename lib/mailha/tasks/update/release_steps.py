@@ -260,13 +260,16 @@ class StartSite(ReleaseStep):
     def apply(self) -> None:
         """Raise errors.Failed with the cause if it does not start."""
         self._cluster.delete("rsc_location", STOP)
-        for name in self._status().failed:
+        status = self._status()
+        # After a cleanup, the first monitor tries the missing services.
+        for name in {**status.failed, **status.partial}:
             self._cluster.resource(name, "--cleanup")
         transitions.wait_for(self.node, self._members)
         placement = MailPlacement(self.node)
         status = placement.wait()
-        if not placement.serving(status):
-            reasons = "; ".join(filter(None, status.failed.values())) or "see 'mailha status'"
+        if not placement.serving(status) or status.partial:
+            problems = {**status.failed, **status.partial}
+            reasons = "; ".join(filter(None, problems.values())) or "see 'mailha status'"
             raise errors.Failed(
                 f"the mail services do not start: {reasons}",
                 remedy="the journal has the whole reason",
