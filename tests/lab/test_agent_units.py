@@ -50,8 +50,7 @@ def test_ocf_tester_passes(node: Node) -> None:
 def test_masked_unit_fails_start_and_degrades_monitor(node: Node) -> None:
     unmask = "systemctl unmask --runtime kopano-ical"
     with node.undone("systemctl mask --runtime kopano-ical", unmask):
-        answer = node.probe(services=FEW)
-        assert answer.code == 5 and "kopano-ical.service is masked" in answer.reason
+        assert node.probe(services=FEW).code == 7
         answer = node.start(services=FEW)
         assert answer.code == 5 and "systemctl unmask kopano-ical.service" in answer.reason
         assert node.living() == {} and node.marks() == ""

@@ -71,9 +71,14 @@ MISSING = [(miss_unit, ["kopano-dagent.service", "install kopano-dagent"]),
 def test_missing_or_masked_unit_is_not_installed(
         node: Node, spoil: Spoil, words: List[str]) -> None:
     spoil(node)
-    assert node.probe().code == 5
+    assert node.probe().code == 7, "as the last node, it could run the other services"
     node.refuses(5, *words)
     node.stops()
+
+
+def test_probe_bans_a_node_without_the_server(node: Node) -> None:
+    unit(node.machine, "server").load = "not-found"
+    assert node.probe().code == 5
 
 
 @pytest.mark.parametrize("spoil, words", MISSING)
@@ -116,7 +121,7 @@ def test_missing_program_of_a_unit_is_refused(node: Node) -> None:
 def test_missing_program_with_direct_manager_is_refused(node: Node) -> None:
     node.machine.files.remove("/usr/sbin/kopano-gateway")
     node.parameters["manager"] = "direct"
-    assert node.probe().code == 5
+    assert node.probe().code == 7 and node.probe(services="gateway").code == 5
     node.refuses(5, "/usr/sbin/kopano-gateway", "install kopano-gateway", "binary_dir")
     node.stops()
 

@@ -390,7 +390,7 @@ def test_kopano_runs_without_a_gateway_whose_file_is_wrong(node):
     assert "gateway.cfg" in node.started().monitor().reason and node.processes("dagent")
     node.machine.files.put("/etc/kopano/gateway.cfg", sound)
     assert watch(node, 60) == [0] and node.processes("gateway")
-    assert node.launched().count("kopano-server.service") == 1 and node.monitor(10).code == 0
+    assert node.launched().count("server") == 1 and node.monitor(10).code == 0
 
 
 def test_kopano_waits_for_its_database_in_the_monitors(node):

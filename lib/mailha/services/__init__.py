@@ -11,6 +11,7 @@ validation           checks that this node can run the group
 data, release        checks of the data disk, and of the version that last ran on the data
 start, launch        the preconditions for a start, and launching the services
 partial              what the last node does without the services that do not start
+storage_gate         what it does while the storage cannot be checked
 stop                 the stop action; Stop._kill_time() decides when a service is killed
 monitor              the monitor action, including the probe
 health               the state of a service, based on its unit, processes and sockets

@@ -237,24 +237,27 @@ def _outside_units(machine: Machine, group: Group, states: list[Health]) -> list
 
 
 def _require_software(machine: Machine, group: Group, states: list[Health]) -> None:
-    """Raise errors.NotInstalled if this node has none of the required units or programs.
+    """Raise errors.NotInstalled if this node lacks the mail store, or all required services.
 
     Pacemaker then never tries this node. One that lacks less may be needed as the last node.
     """
-    reasons = []
-    for state in states:
-        service = state.service
-        if not group.required(service):
-            continue
-        if state.unit is not None and state.unit.load == "not-found":
-            reasons.append(f"{service.name} cannot run here: {state.reason}")
-        elif group.manager != SYSTEMD and service.program \
-                and not machine.files.exists(service.program):
-            reasons.append(f"{service.program} does not exist on this node")
-        elif group.manager == SYSTEMD or service.program:
-            return
-    if reasons:
-        raise errors.NotInstalled(reasons[0], remedy="install it on this node")
+    required = [state for state in states if group.required(state.service)]
+    absent = [state for state in required if _why_absent(machine, group, state)]
+    for state in absent:
+        is_store = state.service.receives_mail and state.service.touches_data
+        if is_store or len(absent) == len(required):
+            raise errors.NotInstalled(_why_absent(machine, group, state),
+                                      remedy="install it on this node")
+
+
+def _why_absent(machine: Machine, group: Group, state: Health) -> str:
+    """Return which unit or program of a service does not exist, or ""."""
+    service = state.service
+    if state.unit is not None and state.unit.load == "not-found":
+        return f"{service.name} cannot run here: {state.reason}"
+    if group.manager != SYSTEMD and service.program and not machine.files.exists(service.program):
+        return f"{service.program} does not exist on this node"
+    return ""
 
 
 # Disks and addresses

@@ -19,7 +19,7 @@ from mailha.cluster import stonith
 from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import data, flush_request, guards, health, partial, records
+from mailha.services import data, flush_request, guards, health, partial, records, storage_gate
 from mailha.services.health import Health
 from mailha.services.launch import Launcher
 from mailha.services.mailserver import MailServer
@@ -167,6 +167,7 @@ def _check_and_prepare(server: MailServer, shortfall: Shortfall, record: Group |
     call, machine = server.call, server.machine
     group = server.validate()
     wanted = group.without(running)
+    storage_gate.hold_back(call, machine, wanted, shortfall)
     release = server.release(wanted)
     _check_release(release)
     server.deadline = shortfall.limit(server.deadline, [entry.name for entry in wanted.services])

@@ -22,7 +22,7 @@ from mailha.services.data import NotMounted
 from mailha.services.parameters import disk_timeout, optional_services
 from mailha.services.partial import Shortfall
 from mailha.services.service import Group, Service
-from mailha.services.validation import Validation
+from mailha.services.validation import MissingAddress, Validation
 
 SERVER_UID_FILE = "server.uid"
 POSTUPGRADE_MARKER = "pg.need.postupgrade"
@@ -147,7 +147,7 @@ class BlueMindValidation(Validation):
                                        "address of this node")
                 continue
             if problem:
-                yield self.of_service(profile.CORE, errors.Failed(
+                yield self.of_service(profile.CORE, MissingAddress(
                     f"{path} sets {key} = {value}, which {problem}",
                     remedy="let the cluster add the floating address first (ocf:heartbeat:IPaddr2, "
                            "earlier in the group); do not use a node's own address in this file, "
