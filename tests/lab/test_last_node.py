@@ -15,7 +15,7 @@ from failing_starts import failing_start
 from failover.cluster import Cluster
 from failover.products.bluemind import SERVICES, BlueMind
 from journeys import healthy, messages_to
-from mailserver.sites import FOR_TOWN, PASSWORD, SHOP
+from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, SHOP
 from mirrored import other, task
 from waiting import wait_for
 from whole_sites import sh, site, succeeds, words
@@ -67,15 +67,30 @@ def reply_to_recipient(lab, recipient):
         return client.rcpt(recipient)[0]
 
 
-class TestExample:
-    @pytest.fixture(scope="class")
-    def example(self, image):
-        cluster = Cluster(BlueMind(), f"t{os.getpid()}-ln", SUITE)
-        with keep(cluster.lab):
-            cluster.up()
-            with under_load(cluster, per_second=0.2) as example:
-                yield example
+@pytest.fixture(scope="class")
+def example(image):
+    cluster = Cluster(BlueMind(), f"t{os.getpid()}-ln", SUITE)
+    with keep(cluster.lab):
+        cluster.up()
+        with under_load(cluster, per_second=0.2) as example:
+            yield example
 
+
+@pytest.fixture(scope="class")
+def lab(image):
+    with site("ln", FOR_TOWN, SHOP) as lab:
+        on_both(lab, f"{INSTALL} nftables")
+        assert set_up_unattended(lab).returncode == 0
+        yield lab
+
+
+@pytest.fixture(scope="class")
+def traffic(lab):
+    with messages_to(lab, ANNA, ANNA, PASSWORD, per_second=0.5) as sent:
+        yield sent
+
+
+class TestExample:
     def test_mail_flows_without_the_index_and_nginx_until_they_return(self, example):
         lab, (first, last) = example.lab, example.roles()
         on_both(lab, f"{DAMAGE_INDEX}{BEHIND_PROXY}; {RETIRED_HOST}")
@@ -93,23 +108,13 @@ class TestExample:
         wait_until_complete(lab, last)
 
         assert succeeds(lab, last, "systemctl is-active bm-nginx bm-elasticsearch")
-        assert invocation(lab, last, "postfix@-") == postfix and example.roles()[0] == last
+        assert invocation(lab, last, "postfix@-") == postfix
+        assert example.cluster.state().only_place(SERVICES) == last
         assert not succeeds(lab, last, f"crm_mon -1f | grep '{SERVICES}.*fail-count'")
         example.require_all()
 
 
 class TestPairOfSetup:
-    @pytest.fixture(scope="class")
-    def lab(self, image):
-        with site("ln", FOR_TOWN, SHOP) as lab:
-            assert set_up_unattended(lab).returncode == 0
-            yield lab
-
-    @pytest.fixture(scope="class")
-    def traffic(self, lab):
-        with messages_to(lab, ANNA, ANNA, PASSWORD, per_second=0.5) as sent:
-            yield sent
-
     def test_postfix_queues_mail_while_dovecot_starts_on_no_node(self, lab, traffic):
         first = healthy(lab)
         last = other(lab, first)

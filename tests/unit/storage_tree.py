@@ -17,6 +17,7 @@ import os
 from pathlib import Path
 from typing import Any, Callable, Dict, List, Optional, Sequence
 
+from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.products.cyrus import storage_check
 from mailha.products.cyrus.storage_check import Survey, Verdict
@@ -29,6 +30,10 @@ class NoChildren:
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:
         assert timeout > 0
         return function()
+
+    def run(self, argv: Any, **more: Any) -> None:
+        """No program is installed, and so no Pacemaker."""
+        raise ChildMissing(f"cannot execute {argv[0]!r}", command=argv)
 
 
 def check_path(tree: StorageTree, path: str = "/var/spool/cyrus", *, rule: StorageRule = BLOCK,

@@ -9,8 +9,10 @@ import pytest
 import test_dovecot_agent
 import test_mariadb_agent
 import test_site_services_agent
+import test_task_update_release
 from configurations import BOTH, Pacemaker, configuration, properties
 from fake_agent_machine import run_agents_on
+from fake_pair import pacemaker as fake_pacemaker
 from hangs import set_cluster_status
 
 from mailha.cluster import last_node, pacemaker
@@ -487,3 +489,15 @@ def test_site_services_keeps_the_other_units_and_never_fails(monkeypatch, as_roo
     assert partial.requests_deferral(node.machine) == (part == MAILSERVER)
     node.units["web.service"].program.exit_after = None
     assert node.watch(120)[-1] == 0 and node.units["redis.service"].starts == 1
+
+
+@pytest.mark.all
+def test_upgrade_does_not_take_a_missing_mail_server_for_a_started_one(monkeypatch):
+    def reason(machine, resource):
+        is_missing = (machine, resource) == (pair.machines["bob"], "dovecot_imapd")
+        return f"{pacemaker.PARTIAL}dovecot: no user is found" if is_missing else ""
+
+    pair = test_task_update_release.half_upgraded()
+    monkeypatch.setattr(fake_pacemaker, "pause_of", reason)
+    output = test_task_update_release.run(pair, "bob", 1)
+    assert "no user is found" in output and "Mail is down" in output

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""With an unusable imapd.conf, the last node runs Postfix, and nothing that needs a storage check."""
+"""With an unusable imapd.conf, the last node runs Postfix, but nothing else on the disk."""
 
 from __future__ import annotations
 
