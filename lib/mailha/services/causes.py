@@ -38,6 +38,10 @@ class Obstacle(errors.Degraded):
     """The service works, but does not serve the agent now. A start does not wait for its banner."""
 
 
+class NotServing(errors.Degraded):
+    """A part of the service does not start. No restart helps, but another node may."""
+
+
 def find(machine: Machine, service: Service, error: BadBanner) -> errors.Degraded | None:
     """Return why a restart would not help, or None if it might. Raises errors.Failed."""
     cgroup = default_path(service.unit)

@@ -119,7 +119,7 @@ class MailServer:
                 cause = self.find_cause(service, error)
             except errors.MailhaError:
                 raise error from None
-            if cause is None:
+            if cause is None or isinstance(cause, causes.NotServing):
                 raise
             if not isinstance(cause, causes.Obstacle) and not self._has_lasted(service):
                 raise

@@ -61,7 +61,7 @@ def find_cause(
         )
     load = silence.describe_load(machine, default_path(service.unit))
     if any(listener.waiting and listener.port == port for listener in machine.sockets.listeners()):
-        return errors.Degraded(
+        return causes.NotServing(
             f"Postfix accepts no client on port {port}: {load or 'smtpd does not start'}",
             remedy="search the mail log for 'fatal'",
         )
