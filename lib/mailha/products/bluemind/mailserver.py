@@ -202,7 +202,9 @@ class BlueMind(MailServer):
                    f"status {shlex.quote(service.unit)}'"
         message = managers.telling_line(self.machine, service.unit, self.begin)
         if unit is not None and unit.result != "success":
-            return f"{message} (systemd: {unit.result})" if message else f"systemd: {unit.result}"
+            if not message:
+                return f"systemd: {unit.result}; {service.unit} has logged nothing to the journal"
+            return f"{message} (systemd: {unit.result})"
         return message
 
     def after_start(self, group: Group) -> None:
