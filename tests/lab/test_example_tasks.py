@@ -194,7 +194,7 @@ def test_maintenance_moves_each_server_first(site):
 def test_restore_turns_back_only_its_own_server(site):
     def damage_database(node):
         sh(site.lab, node, DAMAGE_DATABASE)
-        shows(site.lab, node, "crm_mon -1f | grep -c 'mysqld.*fail-count=1000000'", "2")
+        shows(site.lab, node, "crm_mon -1 | grep -c 'running without mariadb'", "1")
         sh(site.lab, node, "crm_resource --wait")
         return site.cluster.state().only_place("kopano_fs")
 

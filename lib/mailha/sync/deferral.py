@@ -17,6 +17,7 @@ from mailha.common import errors
 from mailha.node.cgroups import default_path
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
+from mailha.services import partial
 from mailha.sync.places import SyncPlaces
 
 UNIT = "mailha-deferral.service"
@@ -65,7 +66,9 @@ def _begin(machine: Machine, request: str, warn: Callable[[str], None]) -> None:
 
 def is_requested(machine: Machine) -> bool:
     """Return True while there is a reason to defer."""
-    return bool(requesters(machine)) or machine.files.exists(MISSING_USERS)
+    if requesters(machine) or machine.files.exists(MISSING_USERS):
+        return True
+    return partial.requests_deferral(machine)
 
 
 def requesters(machine: Machine) -> list[str]:

@@ -26,12 +26,13 @@ from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.paths import DiskTimedOut
 from mailha.products.cyrus import config_reader, files, master, storage_check, storage_rules
-from mailha.products.cyrus.imapd import ConfigurationForbidden, Imapd
+from mailha.products.cyrus.imapd import ConfigurationForbidden, ConfigurationUnusable, Imapd
 from mailha.products.cyrus.profile import CONFIGURATION, PARTITIONS
 from mailha.products.cyrus.storage_check import Survey, Verdict
 from mailha.products.cyrus.storage_rules import (BLOCK, LASTING, PRODUCTS, SPLIT, STRICT,
                                                  Requirements, StoragePath)
 from mailha.services import data, disk_hang
+from mailha.services.storage_gate import StorageGate
 
 PARAMETERS = (
     Parameter("policy", Choice(STRICT, SPLIT), default=STRICT, reloadable=True,
@@ -467,6 +468,8 @@ def _stop(call: Call, machine: Machine) -> None:
         call.log.warning(warning)
 
 
+_GATE = StorageGate(start, _stop, monitor, ConfigurationUnusable)
+
 AGENT = Agent(
     "cyrus-storage",
     short="Allows Cyrus to start only on suitable storage",
@@ -500,10 +503,10 @@ running", regardless of what is mounted. The stop action changes no data and alw
 """,
     parameters=PARAMETERS,
     actions=(
-        Action("start", start, timeout=60),
-        Action("stop", _stop, timeout=20),
-        Action("monitor", monitor, timeout=30, interval=30, depth=0),
-        Action("monitor", monitor, timeout=60, interval=120, depth=10),
+        Action("start", _GATE.start, timeout=60),
+        Action("stop", _GATE.stop, timeout=20),
+        Action("monitor", _GATE.monitor, timeout=30, interval=30, depth=0),
+        Action("monitor", _GATE.monitor, timeout=60, interval=120, depth=10),
         Action("reload-agent", reload_agent, timeout=30),
     ),
     findings=findings,

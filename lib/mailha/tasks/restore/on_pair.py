@@ -290,7 +290,8 @@ class PairRestore(Restore):
         members = self._resources.members
         transitions.wait_for(self.node, self._stopped, [member.identifier for member in members])
         is_disabled = any(member.is_stopped for member in members if member.identifier == server)
-        if not self._cluster.locate(server) and not is_disabled and not self.record.is_undoing:
+        has_started = self._cluster.locate(server) and server not in self._cluster.status().partial
+        if not has_started and not is_disabled and not self.record.is_undoing:
             raise errors.Failed(
                 f"'{server}' does not start with the restored data",
                 remedy="fix the cause that 'mailha status' shows, or bring the previous data back "
