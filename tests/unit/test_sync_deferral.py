@@ -78,6 +78,19 @@ def test_new_directory_is_a_missed_change(pair):
     assert pair.defers(pair.bob)
 
 
+def test_new_directory_is_a_missed_change_before_the_scan_has_ended(pair):
+    def lose_power(*_):
+        raise KeyboardInterrupt
+
+    pair.mark()
+    pair.alice.path("/etc/postfix/new").mkdir()
+    pair.source.drain()
+    pair.source.mark._find_unsent = lose_power
+    with pytest.raises(KeyboardInterrupt):
+        pair.source.mark.update()
+    assert pair.defers(pair.bob)
+
+
 def test_new_account_is_a_missed_change(pair):
     pair.alice.useradd("carla", 51001)
     pair.source.export_accounts()

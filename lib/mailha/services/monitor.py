@@ -18,8 +18,8 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.node.sockets import is_local
-from mailha.services import data, disk_hang, health, records, reloads, restarts, silence, updating
-from mailha.services import partial, start
+from mailha.services import (data, disk_hang, guards, health, partial, records, reloads, restarts,
+                             silence, start, updating)
 from mailha.services.health import DOWN, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
@@ -78,6 +78,7 @@ def _check(server: MailServer, missing: Collection[str]) -> None:
     if record is None:
         call.log.warning(f"{call.resource} is running, but {records.path_of(call.resource)} is "
                          "missing: its units cannot restart until the resource is restarted")
+    _renew_guards(call, machine, group)
     disk_full = None
     if call.check_level >= 10 or disk_hang.unresponsive_timer(call, machine).is_running():
         # Check the disk first. A service that is waiting for the disk does not respond, and a
@@ -90,6 +91,13 @@ def _check(server: MailServer, missing: Collection[str]) -> None:
         degraded = disk_full or degraded
     if degraded is not None:
         raise degraded
+
+
+def _renew_guards(call: Call, machine: Machine, group: Group) -> None:
+    try:
+        guards.renew(machine, group.services, call.time_left() / 4)
+    except errors.MailhaError as error:
+        call.log.warning(f"cannot update the guards: {error}")
 
 
 def _read_states(call: Call, machine: Machine, group: Group) -> list[Health]:

@@ -156,6 +156,8 @@ class MarkKeeper(threading.Thread):
             with self._paths_lock:
                 suspects = self._suspects
                 self._suspects = set()
+            if any(path.endswith("/") for path in suspects - {EVERYTHING}):
+                self._write("unsent")  # a directory has changed, and the scan may take long
             try:
                 manifest = Manifest(self._machine, self._places)
                 unsent = self._find_unsent(suspects, manifest)
