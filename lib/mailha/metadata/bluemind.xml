@@ -50,6 +50,11 @@ mailbox is damaged, or if that unit has failed.
 stop succeeds when no process is left. PostgreSQL and bm-core are killed only at the end of the
 timeout. Other services are killed after 90 s, or after 30 s if they write no data.
 
+If a service does not start, start fails while another node can still try. On the last node, it
+succeeds without that service and those that need it. monitor then reports "degraded" (190) with
+the cause, and keeps trying to start them. A start is refused on every node for what endangers the
+data: fencing, the disks, the version.
+
 While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
 succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
 the future. If a script fails and leaves services stopped, the pause lasts until you repeat the

@@ -40,8 +40,8 @@ other node can try. This node is then banned until a cleanup, or until failure-t
 dead NFS server cannot delay the result.
 
 The monitor action repeats these checks (depth 0), including in the mount namespace of the running
-Cyrus. It fails if a path has become unfit since the start. It reports "degraded" for a new path
-that would make the next start fail, and for errors that ext4 has recorded. At depth 10, it writes a
+Cyrus. It fails if a path has become unfit since the start. It reports "degraded" for anything else
+that would refuse the next start, and for errors that ext4 has recorded. At depth 10, it writes a
 temporary file to each disk. A full disk is reported as "degraded". An unresponsive disk is reported
 as "degraded" for two minutes, and then makes the monitor fail; iSCSI and multipath may be given
 more time. If the resource has not been started since the node booted, the monitor reports "not

@@ -62,6 +62,11 @@ With several instances, systemd runs each one as mailha-cyrus@RESOURCE.service, 
 this package and is never enabled. The distribution's cyrus-imapd.service must not run on these
 nodes, because it would listen on every address.
 
+If a service does not start, start fails while another node can still try. On the last node, it
+succeeds without that service and those that need it. monitor then reports "degraded" (190) with
+the cause, and keeps trying to start them. A start is refused on every node for what endangers the
+data: fencing, the disks, the version.
+
 For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
 It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
 reports success and starts nothing. The guard stays after a stop, after a reboot, and after the

@@ -48,6 +48,11 @@ verifies that no process is still using the disk. The master sleeps for a second
 no process that opens mailboxes is left, the agent ends that sleep with SIGUSR2. A running
 dovecot-lda gets 10 seconds to finish. A dovecot-lda or doveadm that starts later is left alone.
 
+If a service does not start, start fails while another node can still try. On the last node, it
+succeeds without that service and those that need it. monitor then reports "degraded" (190) with
+the cause, and keeps trying to start them. A start is refused on every node for what endangers the
+data: fencing, the disks, the version.
+
 While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
 succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
 the future. If a script fails and leaves services stopped, the pause lasts until you repeat the

@@ -47,6 +47,11 @@ stop succeeds when no process is left. It sends one SIGTERM to each service, and
 that does not exit within 3 to 90 s. A server that is upgrading its database is killed only at the
 end of the timeout. The start and stop timeouts are long, so that an upgrade is not interrupted.
 
+If a service does not start, start fails while another node can still try. On the last node, it
+succeeds without that service and those that need it. monitor then reports "degraded" (190) with
+the cause, and keeps trying to start them. A start is refused on every node for what endangers the
+data: fencing, the disks, the version.
+
 For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
 It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
 reports success and starts nothing. The guard stays after a stop, after a reboot, and after the

@@ -59,6 +59,11 @@ stop succeeds when no process of the unit is left. It kills the processes shortl
 timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB recovers
 from that as it does from a power cut.
 
+If a service does not start, start fails while another node can still try. On the last node, it
+succeeds without that service and those that need it. monitor then reports "degraded" (190) with
+the cause, and keeps trying to start them. A start is refused on every node for what endangers the
+data: fencing, the disks, the version.
+
 While 'mailha update' or 'mailha run' works on the active node, a recurring monitor pauses: it
 succeeds without any check, as long as /run/mailha/update/in-place has a modification time in
 the future. If a script fails and leaves services stopped, the pause lasts until you repeat the

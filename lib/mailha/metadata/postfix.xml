@@ -60,6 +60,11 @@ On the standby, mailha-postfix.service sends mail from local programs, such as c
 floating address. For mail to other domains, the addresses of the nodes must be in mynetworks on the
 active node; 'mailha setup' adds them.
 
+If a service does not start, start fails while another node can still try. On the last node, it
+succeeds without that service and those that need it. monitor then reports "degraded" (190) with
+the cause, and keeps trying to start them. A start is refused on every node for what endangers the
+data: fencing, the disks, the version.
+
 For each systemd unit that it runs, start writes a guard: /etc/systemd/system/UNIT.d/zz-mailha.conf.
 It allows only the cluster to start the unit; where the resource is not active, 'systemctl start'
 reports success and starts nothing. The guard stays after a stop, after a reboot, and after the

@@ -37,7 +37,8 @@ that the administrator has stopped is started again after a minute. While dpkg o
 nothing is started. A dead service never causes a restart of the mail server or a failover.
 
 The mailserver and mta parts are the exception: they fail if a listening unit does not start, or is
-down for two minutes. Pacemaker then restarts the resource or fails over.
+down for two minutes. Pacemaker then restarts the resource or fails over. If no other node can try,
+start succeeds without that unit, and monitor reports "degraded" until it has started it.
 
 stop stops the units, and all other units in their packages. Processes that are still running after
 90 seconds are killed. Exim's SMTP sessions and queue runners end at once, but its deliveries may
