@@ -11,11 +11,11 @@ from __future__ import annotations
 from typing import Collection
 
 from mailha.alerts.states import AWAY, DANGER, WARN, Problem
+from mailha.cluster import pacemaker
 from mailha.findings import catalog
 from mailha.findings.catalog import FENCING, MAIL, SPARE, STANDBY, WITNESS
 from mailha.findings.finding import CRITICAL, NOTE, Finding
 from mailha.findings.readiness import rules_out_takeover
-from mailha.services import partial
 
 _ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, catalog.DISK_SPACE.topic, WITNESS, SPARE)
 
@@ -24,7 +24,7 @@ GRACE_PERIOD = 15 * 60.0
 
 NO_FAILOVER = "no failover is possible"
 
-_LACKS_SERVICE = f"is degraded: {partial.PREFIX}"
+_LACKS_SERVICE = f"is degraded: {pacemaker.PARTIAL}"
 """Is in the finding about a resource that has started without one of its services."""
 
 _NODE_AWAY = (catalog.NODE_OFFLINE, catalog.NODE_STANDBY, catalog.NO_CLUSTER)
