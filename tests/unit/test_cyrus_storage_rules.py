@@ -66,7 +66,7 @@ def test_rule_keeps_the_name_and_the_meaning_that_the_manual_gives_it(name, kind
 OPTION_OF_RULE = {"ephemeral": "temp_path", "lasting": "mboxlist_db_path", "block": "partition-b"}
 
 
-@pytest.mark.parametrize("first, second", itertools.permutations(OPTION_OF_RULE, 2))
+@pytest.mark.parametrize("first, second", list(itertools.permutations(OPTION_OF_RULE, 2)))
 def test_path_with_two_purposes_gets_the_stricter_rule(first, second):
     options = [OPTION_OF_RULE[first], OPTION_OF_RULE[second]]
     server = Server(dict.fromkeys(options, "/both"))
