@@ -97,7 +97,8 @@ class Pair:
         with tempfile.TemporaryDirectory(dir=target.root) as staging:
             command = ["rsync", *link.OPTIONS, *link.FILE_LIST_OPTIONS, f"{source.root}/", staging]
             subprocess.run(command, input="\0".join(paths).encode(), check=True)
-            return {"skipped": [], **receiving.apply(target.machine, request, staging)}
+            answer = receiving.apply(target.machine, request, staging)
+            return {**{name: [] for name in protocol.OPTIONAL_LISTS}, **answer}
 
     def start(self, node, *, alone=False):
         """Start the site on a node, and return the warnings."""

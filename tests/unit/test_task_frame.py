@@ -174,7 +174,7 @@ DRY_RUNS = [
     (bob_is_out, "maintenance off", ""),
     (with_update, "update --yes --ignore config-sync", ""),
     (with_larger_local_disks, f"{ADD} --yes", ""),
-    (bob_is_off, "takeover --yes --accept-data-loss", ""),
+    (bob_is_off, "takeover --yes --accept-data-loss --ignore counters", ""),
     (bob_is_new, "replace bob --yes --bmc 192.0.2.125 --plug ''", ""),
     (with_used_disk, USED_DISK, ""),
     (serving_pair, "backup --stop --yes --no-dump mariadb --server dovecot -- true", ""),
