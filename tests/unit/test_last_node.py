@@ -251,7 +251,7 @@ def test_mail_is_deferred_while_a_delivery_may_lack_a_service(last, name, defers
     last.started()
     commands = [ran.argv for ran in last.machine.children.ran]
     assert (["systemctl", "start", deferral.UNIT] in commands) == defers
-    assert watch(last, 60) == [190] and partial.requests_deferral(last.machine) == defers
+    assert watch(last, 60) == [190] and deferral.is_requested(last.machine) == defers
     repairs(last, name)
     assert watch(last, 120)[-1] == 0 and not partial.requests_deferral(last.machine)
 
