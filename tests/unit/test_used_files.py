@@ -14,7 +14,7 @@ from dataclasses import asdict
 import pytest
 from fake_machine import FakeMachine
 from fake_pair import serving_pair
-from test_check import CYRUS, GUARD, IP, disk, group, primitive, situation
+from test_check import CYRUS, GUARD, IP, disk, group, primitive, situation, status
 from test_site_inventory import Server
 
 from mailha.check import companions, rules, standby_files, used_files, writing
@@ -51,8 +51,8 @@ class Node(Server):
         self.has_version("1.0")
 
     def has_version(self, version):
-        status = f"Package: postfix-pcre\nStatus: install ok installed\nVersion: {version}\n"
-        self.put("/var/lib/dpkg/status", status if version else "")
+        record = f"Package: postfix-pcre\nStatus: install ok installed\nVersion: {version}\n"
+        self.put("/var/lib/dpkg/status", record if version else "")
 
     def start(self, unit, *, reads=(), writes=(), directory="/"):
         """Start a process, and return its pid."""
@@ -277,6 +277,16 @@ def test_daemon_of_another_agent_counts_but_pacemaker_does_not(pair):
     assert not pair.texts()  # so far it may be a monitor
     pair.minute()
     assert pair.texts() == ["a service of the cluster writes to /srv/wal on bob's own disk"]
+
+
+def test_database_that_runs_apart_from_the_mail_server_counts(pair):
+    pair.resources = MAIL + primitive("sql", "ocf:mailha:mariadb")
+    pair.alice.put(records.path_of("sql"))
+    pair.alice.start("mariadb", writes=["/srv/redo/ib_logfile0"])
+    seen = status(others='<resource id="sql"><node name="alice"/></resource>')
+    facts = rules.collect(pair.alice.machine, pair.cib, "alice", ROWS)
+    [finding] = rules.apply(situation(pair.resources, alice=facts, seen=seen), ROWS)
+    assert finding.found == "mariadb.service writes to /srv/redo/ib_logfile0 on alice's own disk"
 
 
 def test_services_of_a_site_count_but_its_jobs_do_not(pair):

@@ -259,7 +259,7 @@ def ask(machine: Machine, situation: Situation, unknown: list[str]) -> list[Repl
     replies = []
     for active, node in itertools.permutations(situation.facts, 2):
         used = situation.facts[active].used
-        if active not in situation.active_nodes or not used or used == UsedFacts():
+        if active not in _serving_nodes(situation) or not used or used == UsedFacts():
             continue
         is_reachable = node == situation.here or node in situation.answer_times
         # A node without this fact has an older release, which does not know the question.
@@ -273,6 +273,15 @@ def ask(machine: Machine, situation: Situation, unknown: list[str]) -> list[Repl
                 reply.active = active
                 replies.append(reply)
     return replies
+
+
+def _serving_nodes(situation: Situation) -> set[str]:
+    """Return the nodes that run a mail server, or its database or MTA."""
+    nodes = situation.active_nodes
+    for resource in used_files.members(situation.cib):
+        if of_resource(resource):
+            nodes.update(situation.status.places.get(resource.identifier, ()))
+    return nodes
 
 
 def _reply_of(machine: Machine, situation: Situation, node: str, used: UsedFacts) -> Reply:
@@ -293,7 +302,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     if situation.service is None or situation.service.is_changing(situation.status):
         return
     for active, facts in situation.facts.items():
-        if facts.used is None or active not in situation.active_nodes:
+        if facts.used is None or active not in _serving_nodes(situation):
             continue
         files = _without_reported(facts, facts.used.files)
         replies = [reply for reply in situation.replies if reply.active == active]

@@ -17,15 +17,16 @@ from dataclasses import asdict, dataclass, field
 from typing import Iterator
 
 from mailha.check.own_disks import OwnDisks
-from mailha.cluster.cib import Cib, Resource
+from mailha.cluster.cib import Cib, Resource, all_resources
+from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
 from mailha.node import documents, open_files
 from mailha.node.machine import Machine
 from mailha.node.open_files import OpenFile
 from mailha.node.processes import Process
-from mailha.products.catalog import of_resource
+from mailha.products.catalog import in_cluster, mail_servers, of_resource
 from mailha.services import contents, records
-from mailha.site import places, service, units
+from mailha.site import places, units
 from mailha.site.packages import matcher
 from mailha.site.watch_settings import RUN_DIRECTORY
 from mailha.sync.selection import is_valid_path
@@ -117,15 +118,18 @@ def is_disposable(path: str) -> bool:
 
 
 def members(cib: Cib) -> list[Resource]:
-    """Return the resources that move with a mail server."""
-    resources = []
-    for mail in service.find_all(cib):
-        resources += mail.members
-    return resources
+    """Return the resources that move with a mail server, or with its database or MTA."""
+    if not mail_servers(cib):
+        return []
+    names: set[str] = set()
+    for name in in_cluster(cib):
+        names.update(on_same_node(cib, name))
+    movable = [resource for resource in all_resources(cib) if not resource.is_cloned]
+    return [resource for resource in movable if resource.identifier in names]
 
 
 def _unit_patterns(machine: Machine, cib: Cib) -> list[str]:
-    """Return patterns for the units that the cluster runs here together with a mail server."""
+    """Return patterns for the units that the cluster runs here for the mail."""
     names = []
     recorded = records.services_of_others(machine, "")
     for resource in members(cib):
