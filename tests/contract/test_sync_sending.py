@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import os
 import shutil
@@ -18,7 +19,8 @@ from sync_pair_of_nodes import RESOURCE, Nodes, SyncNode, call
 from mailha import __version__
 from mailha.check import config_sync
 from mailha.common import errors
-from mailha.sync import link, peers, protocol, replica, reporting
+from mailha.node.commands import ChildResult
+from mailha.sync import freshness, link, peers, protocol, replica, reporting, sending, sent_mark
 from mailha.sync.generation import SyncState
 from mailha.sync.manifest import Manifest
 from mailha.sync.peers import Peer
@@ -145,6 +147,57 @@ def test_flush_waits_for_a_change_made_during_the_transfer(
     assert contents == ["2"]
 
 
+@contextlib.contextmanager
+def held(monkeypatch: pytest.MonkeyPatch, method: str) -> Iterator[threading.Event]:
+    """Hold up the calls of a method of the link. The event is set once a call waits."""
+    waits, go_on = threading.Event(), threading.Event()
+    real = getattr(link.PeerLink, method)
+
+    def wait(self, *arguments):
+        waits.set()
+        assert go_on.wait(60)
+        return real(self, *arguments)
+
+    monkeypatch.setattr(link.PeerLink, method, wait)
+    try:
+        yield waits
+    finally:
+        go_on.set()
+
+
+@pytest.mark.parametrize("slow_step", ["compare", "send"])
+def test_peer_is_behind_until_a_new_directory_has_arrived(
+        nodes: Nodes, monkeypatch: pytest.MonkeyPatch, slow_step: str) -> None:
+    monkeypatch.setattr(reporting, "LAG_THRESHOLD", 0.0)
+    nodes.start()
+    nodes.flush()
+    with held(monkeypatch, slow_step) as waits:
+        nodes.alice.write("/new/deep/file", "1")
+        nodes.alice.path("/new").rename(nodes.alice.path("/etc/new"))
+        assert waits.wait(60)
+        assert nodes.peer()["state"] == "behind" and "/etc/new/" in nodes.peer()["waiting"]
+        code, reason = nodes.verdict()
+        assert code == errors.DEGRADED and "bob has not acknowledged /etc/new" in reason
+    nodes.flush()
+    assert nodes.bob.read("/etc/new/deep/file") == "1"
+    assert nodes.verdict() == (0, "") and nodes.peer()["state"] == "in step"
+
+
+def test_peer_is_behind_while_it_gets_a_change_that_caused_no_event(
+        nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replica, "COMPARE_INTERVAL", 0.1)
+    nodes.alice.write("/etc/a", "1")
+    os.link(nodes.alice.path("/etc/a"), nodes.alice.path("/unwatched"))
+    nodes.start()
+    nodes.flush()
+    with held(monkeypatch, "send") as waits:
+        nodes.alice.path("/unwatched").write_text("22")
+        assert waits.wait(60)
+        assert (nodes.peer()["state"], nodes.peer()["waiting"]) == ("behind", ["/etc/a"])
+    nodes.flush()
+    assert nodes.bob.read("/etc/a") == "22" and nodes.peer()["state"] == "in step"
+
+
 def test_node_that_only_votes_need_not_be_paired(nodes: Nodes) -> None:
     nodes.settings["peers"] = ("bob", "carol")
     nodes.start()
@@ -160,6 +213,8 @@ def test_attributes_return_after_pacemaker_has_lost_them(nodes: Nodes, monkeypat
     def attrd_updater(argv, **options):
         if argv[0] != "/usr/sbin/attrd_updater":
             return run(argv, **options)
+        if "--private" in argv:
+            return ChildResult(0)
         name, option, value = argv[2:5]
         if option == "-B" or attributes.get(name) != value:
             writes.append(name)
@@ -176,6 +231,37 @@ def test_attributes_return_after_pacemaker_has_lost_them(nodes: Nodes, monkeypat
         nodes.verdict()
     assert attributes[f"mailha-sync-{RESOURCE}-state"] == "bob in step"
     assert len(attributes) == 4 and writes.count(f"mailha-sync-{RESOURCE}-conflicts") == 1
+
+
+def test_peer_learns_of_a_change_before_it_arrives(nodes: Nodes, monkeypatch) -> None:
+    attributes, run, apply = {}, nodes.alice.machine.children.run, link.PeerLink.send
+
+    def attrd_updater(argv, **options):
+        if "--private" not in argv:
+            return run(argv, **options)
+        attributes[argv[2]] = argv[-1]
+        return ChildResult(0)
+
+    def shows(backlog, mark):
+        return attributes.get(freshness.BEHIND) == backlog \
+            and attributes.get(sent_mark.attribute(RESOURCE), "").startswith(mark)
+
+    def send_slowly(*arguments):
+        may_send.wait(60)
+        return apply(*arguments)
+
+    may_send = threading.Event()
+    monkeypatch.setattr(nodes.alice.machine.children, "run", attrd_updater)
+    monkeypatch.setattr(sending, "LAG_THRESHOLD", 1000.0)
+    nodes.settings["in_cluster"] = True
+    nodes.alice.write("/etc/app/users", "anna")
+    nodes.start()
+    nodes.until(lambda: shows(freshness.NO_BACKLOG, "sent"))
+    monkeypatch.setattr(link.PeerLink, "send", send_slowly)
+    nodes.alice.write("/etc/app/users", "anna carla")
+    nodes.until(lambda: shows(freshness.IN_TRANSIT, "unsent"))
+    may_send.set()
+    nodes.until(lambda: shows(freshness.NO_BACKLOG, "sent"))
 
 
 def test_newly_paired_node_is_synced_at_once(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,17 @@ from sync_node import RESOURCE, call
 from test_sync_newest import USERS, Pair, reboot, roll_back
 
 from mailha.cluster import cib
-from mailha.sync import catching_up, control, deferral, freshness, generation, outdated, sent_mark
+from mailha.node.commands import ChildResult
+from mailha.sync import (
+    catching_up,
+    control,
+    deferral,
+    freshness,
+    generation,
+    outdated,
+    sending,
+    sent_mark,
+)
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.settings import SyncSettings
 from mailha.sync.source import SyncSource
@@ -60,6 +70,27 @@ def test_node_that_has_missed_a_change_defers(pair):
     assert pair.defers(pair.bob), "the deferral has not survived a boot"
 
 
+def test_new_directory_is_a_missed_change(pair):
+    pair.mark()
+    pair.alice.path("/etc/postfix/new").mkdir()
+    pair.source.drain()
+    pair.source.mark.update()
+    assert pair.defers(pair.bob)
+
+
+def test_new_directory_is_a_missed_change_before_the_scan_has_ended(pair):
+    def lose_power(*_):
+        raise KeyboardInterrupt
+
+    pair.mark()
+    pair.alice.path("/etc/postfix/new").mkdir()
+    pair.source.drain()
+    pair.source.mark._find_unsent = lose_power
+    with pytest.raises(KeyboardInterrupt):
+        pair.source.mark.update()
+    assert pair.defers(pair.bob)
+
+
 def test_new_account_is_a_missed_change(pair):
     pair.alice.useradd("carla", 51001)
     pair.source.export_accounts()
@@ -99,6 +130,15 @@ def test_mark_on_drbd_proves_nothing(pair, monkeypatch):
     assert pair.defers(pair.bob)
 
 
+def test_crash_before_the_mark_was_written_defers(pair):
+    pair.mark()
+    pair.alice.append(USERS, "carla")
+    pair.source.drain()
+    announced = f'value="{sending.backlog(pair.replica)}"'.encode()
+    pair.bob.machine.children.run = lambda *_, **__: ChildResult(0, announced)
+    assert "it was offline" in pair.start(pair.bob, alone=True)
+
+
 def test_mark_does_not_cover_a_snapshot(pair):
     roll_back(pair, "bob")
     pair.mark()
@@ -106,7 +146,7 @@ def test_mark_does_not_cover_a_snapshot(pair):
     assert pair.defers(pair.alice)
 
 
-def test_force_ends_the_deferral_for_a_lost_peer(pair, monkeypatch):
+def test_force_ends_the_deferral_for_a_lost_peer(pair, monkeypatch, as_root):
     assert pair.defers(pair.bob) and deferral.requesters(pair.bob.machine) == [RESOURCE]
     lost = {"node": "alice", "state": "unreachable", "reason": "no route", "remedy": ""}
     lost.update(problems=[], differing=[], unsent=0)

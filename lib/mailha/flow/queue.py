@@ -16,12 +16,15 @@ from mailha.products.postfix.instances import PostfixInstance
 from mailha.products.postfix.postqueue import QueuedMail
 
 FIRST_ATTEMPT_LIMIT = 15 * 60.0
-"""How long mail may wait for its first delivery attempt, in seconds. It may be queued behind a
-newsletter, for example.
+"""After this many seconds without a delivery attempt, mail is stuck. Until then it may be queued
+behind a newsletter, and mailha.flow.unattempted only warns.
 """
 
 NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list", re.IGNORECASE)
 """Matches the replies and delay reasons that concern only one mailbox or one sender."""
+
+UNKNOWN_TO_KOPANO = "450 4.1.1 User does not exist"
+"""The delay reason of each wrong address, if Postfix has no list of Kopano's users."""
 
 
 def split(machine: Machine, instance: PostfixInstance, waiting: Sequence[QueuedMail]
@@ -29,6 +32,8 @@ def split(machine: Machine, instance: PostfixInstance, waiting: Sequence[QueuedM
     """Return the mail for local and for remote domains, unless it waits for a harmless reason."""
     delayed = [mail for mail in waiting
                if mail.queue != "hold" and not NO_OUTAGE.search(mail.reason)]
+    if not instance.settings.get("virtual_mailbox_maps"):
+        delayed = [mail for mail in delayed if UNKNOWN_TO_KOPANO not in mail.reason]
     local = postqueue.local(machine, instance, delayed)
     domains = {mail.domain for mail in local}
     return local, [mail for mail in delayed if mail.domain not in domains]

@@ -24,6 +24,7 @@ places                        the paths of a resource's state
 selection, profile, profiles  which paths are replicated
 node_identity, withheld       which files are node-specific
 own_files                     the files that a node's own configuration names
+needed                        the files that the configuration uses, but that are not sent
 inotify, scanning, digests    find and read the changed files
 sending, source, replica      the sender, its local files, and one thread for each peer
 link, ssh, protocol           the connection to a peer, which may run a different release
@@ -31,7 +32,8 @@ pairing, peers                the key exchange and the list of peers
 generation                    which node may send
 catching_up, freshness        profile=site: a starting node first gets its peer's unsent changes
 outdated, deferral            the record of an old configuration, and the mail that waits for it
-sent_mark                     the proof on the mail disk that a node has missed nothing
+sent_mark                     the sender's proof that a node has missed nothing
+standby                       the deferral for an MTA that runs outside the cluster
 snapshots                     recognize a sender that was restored from a snapshot
 receiving, installing         the receiver
 safe_paths, empty_copies      file operations that do not follow symbolic links

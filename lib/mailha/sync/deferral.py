@@ -4,7 +4,7 @@
 mailha-deferral.service keeps the deferral up, and exits when mailha.sync.outdated has no record
 any more and no user is missing. It changes nothing in /etc: a changed file would count as this
 node's newer version, and would replace the peer's. Everything is in /run, so each start of the mail
-requests it again.
+requests it again. For an MTA outside the cluster, mailha.sync.standby decides too.
 
 Postfix gets soft_bounce from mailha.products.postfix.soft_bounce. Exim's configuration tests FLAG.
 """
@@ -17,6 +17,7 @@ from mailha.common import errors
 from mailha.node.cgroups import default_path
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
+from mailha.services import partial
 from mailha.sync.places import SyncPlaces
 
 UNIT = "mailha-deferral.service"
@@ -65,7 +66,9 @@ def _begin(machine: Machine, request: str, warn: Callable[[str], None]) -> None:
 
 def is_requested(machine: Machine) -> bool:
     """Return True while there is a reason to defer."""
-    return bool(requesters(machine)) or machine.files.exists(MISSING_USERS)
+    if requesters(machine) or machine.files.exists(MISSING_USERS):
+        return True
+    return partial.requests_deferral(machine)
 
 
 def requesters(machine: Machine) -> list[str]:
@@ -81,6 +84,7 @@ def withdraw(machine: Machine, resource: str) -> None:
 
 def activate(machine: Machine) -> None:
     """Make Exim defer, and the reports say so. Raises errors.Failed."""
+    machine.files.make_directory(DIRECTORY)
     machine.files.write_atomic(FLAG, b"")
 
 

@@ -15,6 +15,7 @@ from typing import Any, Collection, Mapping
 
 from mailha.agent import internal_error
 from mailha.common import errors
+from mailha.sync import needed
 from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest, require_rsync
 from mailha.sync.peers import Peer
@@ -50,7 +51,7 @@ class Paused(errors.Failed):
 class Replica(threading.Thread):
     """The thread that serves one peer.
 
-    state: one of the constants above.
+    state: one of the constants above, as of the last attempt; see present_state().
     trouble: why nothing can be sent to the peer.
     replaced: True if the peer is running a sender that was started after this one.
     problems: the paths that the peer cannot install, each with (code, reason).
@@ -63,6 +64,7 @@ class Replica(threading.Thread):
     crowded: a warning about too many kept copies, or "".
     missing: files that the configuration refers to, but that are not sent and do not exist on the
         peer.
+    unequal: such files that the peer has with another content.
     verified: the Unix time when the nodes were last found to be identical.
     acknowledged: the monotonic time of the last acknowledgement.
     """
@@ -80,6 +82,7 @@ class Replica(threading.Thread):
         self.failed_hooks: dict[str, str] = {}
         self.crowded = ""
         self.missing: list[str] = []
+        self.unequal: list[str] = []
         self.verified = self.acknowledged = 0.0
         self._source = source
         self._link = PeerLink(source.machine, peer, source.places.resource)
@@ -87,7 +90,7 @@ class Replica(threading.Thread):
         self._pending_hooks: list[str] = []
         self._changed = threading.Condition()
         # The paths to send, each with the monotonic time of its first change. The path EVERYTHING
-        # requests a full comparison.
+        # requests a full comparison. Only that sends a directory, whose path ends with "/".
         self._queued: dict[str, float] = {EVERYTHING: time.monotonic()}
         self._in_flight: dict[str, float] = {}
         self._compare_at = self._failed_at = 0.0
@@ -157,6 +160,11 @@ class Replica(threading.Thread):
         """True if the peer accepts changes."""
         return self.state in (IN_STEP, BEHIND)
 
+    def present_state(self) -> str:
+        """Return the state, which is IN_STEP only if every known change has arrived."""
+        with self._changed:
+            return BEHIND if self.state == IN_STEP and self.unsent() else self.state
+
     def unsent(self) -> list[str]:
         """Return the sorted paths that the peer has not acknowledged."""
         return sorted({path for path, _ in self._changes()} - {EVERYTHING})
@@ -218,7 +226,7 @@ class Replica(threading.Thread):
         with self._changed:
             # Send changed files first; a pending full comparison stays queued. Without a session
             # (at the start or after a failure), only a full comparison will do.
-            files = self._queued.keys() - {EVERYTHING} if self._session else set()
+            files = {path for path in self._queued if self._session and not path.endswith("/")}
             self._in_flight = {path: self._queued.pop(path) for path in files or [*self._queued]}
         if not self._stopping:
             self._send(self._source.make_request(
@@ -233,12 +241,18 @@ class Replica(threading.Thread):
         if compare:
             require_rsync()
             request.force, self._force = self._force, False
-            answer = self._link.reconcile(places, request, ANSWER_TIMEOUT)
+            answer = self._link.reconcile(places, request, ANSWER_TIMEOUT, self._count_as_unsent)
         elif paths:
             answer = self._link.send(places, request, paths, ANSWER_TIMEOUT)
         else:
             answer = self._link.compare(request, ANSWER_TIMEOUT)
         self._process_reply(request, answer)
+
+    def _count_as_unsent(self, paths: list[str]) -> None:
+        """Record the differences that a comparison has found. They may have caused no event."""
+        now = time.monotonic()
+        with self._changed:
+            self._in_flight = {**dict.fromkeys(paths, now), **self._in_flight}
 
     def _process_reply(self, request: SyncRequest, answer: Mapping[str, Any]) -> None:
         """Update the state from the peer's reply to a request."""
@@ -256,14 +270,18 @@ class Replica(threading.Thread):
             self.conflicts, self.set_aside = answer["conflicts"], answer["unsent"]
             self.waiting = answer["waiting"]
             self.crowded, self.missing = answer["crowded"], answer["missing"]
+            self.unequal = needed.unequal(self._source.machine, request, answer["digests"])
             self.differing = [item for item in answer["differing"] if item["known"] == FOREIGN]
             self._compare_at = time.monotonic() + COMPARE_INTERVAL
-            if not self.problems and not self.differing:
+            if self._is_equal():
                 self.verified = time.time()
         with self._changed:
             self._in_flight = {}
             self.acknowledged = time.monotonic()
-            self._set_state(BEHIND if self.problems or self.differing else IN_STEP)
+            self._set_state(IN_STEP if self._is_equal() else BEHIND)
+
+    def _is_equal(self) -> bool:
+        return not (self.problems or self.differing or self.missing or self.unequal)
 
     def _undecided_problems(self, request: SyncRequest) -> dict[str, tuple[str, str]]:
         """Return the earlier problems that the reply to a request says nothing about."""

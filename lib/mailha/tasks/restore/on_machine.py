@@ -232,8 +232,6 @@ class MachineRestore(Restore):
             node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
         with contextlib.suppress(errors.Failed):  # the load or the start reports such settings
             data_directory.pin(machine, [place.path for place in self.record.places])
-        if node.has_program("locale-gen"):  # a database may need one of the site's locales
-            node.attempt(["locale-gen"], timeout=configuration.SCAN_TIMEOUT)
         for name, rules in saved.facts.firewalls.items():
             if rules:
                 node.write(f"{DIRECTORY}/firewall-{name}", rules, 0o600)
@@ -299,9 +297,8 @@ class MachineRestore(Restore):
         with contextlib.suppress(errors.Failed):  # _serve() tries again, and reports the error
             remark = repair.repair(self.machine, saved)
             if not (failed and remark):
-                self.record.done.append(
-                    repair.NAME
-                )  # the next step flushes the disks, and saves this
+                # The next step flushes the disks, and saves this.
+                self.record.done.append(repair.NAME)
         isolation.hold(self.machine, saved)
         return remark if repair.NAME in self.record.done else ""
 
