@@ -132,7 +132,7 @@ def _describe_operation(event: Mapping[str, str], node: str) -> str:
             or event.get("status") == STATUS_CANCELLED:
         return ""
     if code in (str(DEGRADED), str(DEGRADED + 1)):
-        return f"{resource} on {node} is degraded: it works, and needs an administrator"
+        return f"{resource} on {node} is degraded: it keeps running, and needs an administrator"
     if code != event.get("target_rc"):
         return f"{resource} has failed on {node} ({task}: {event.get('desc', '')})"
     return f"{resource} runs on {node} now" if has_started(event) else ""

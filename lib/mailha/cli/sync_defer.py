@@ -52,7 +52,7 @@ def defer_until_current(machine: Machine, log: Callable[[str], None]) -> None:
 def _begin(machine: Machine, log: Callable[[str], None]) -> None:
     deferral.activate(machine)
     soft_bounce.prepare(machine)
-    log("deferring the mail that this node would reject, because its configuration may be old")
+    log("deferring the mail that this node would reject; 'mailha status' shows the reason")
 
 
 def _keep_up(machine: Machine, has_reason: Callable[[], bool], log: Callable[[str], None]) -> None:
