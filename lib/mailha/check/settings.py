@@ -13,6 +13,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products import unsynced
+from mailha.products.kopano import exim_lmtp
 from mailha.products.mariadb.data_directory import WRONG_DIRECTORY
 from mailha.products.product import Product
 from mailha.services import contents
@@ -35,6 +36,9 @@ def collect(machine: Machine, cib: Cib | None, products: Iterable[Product],
     for row in unsynced.used_by(_programs(machine, resources)) if cib else unsynced.TABLE:
         with errors.recorded_in(unknown):
             dangers += map(list, unsynced.find(machine, row, list(filter(None, files))))
+    if cib:
+        with errors.recorded_in(unknown):
+            dangers += map(list, exim_lmtp.dangers(machine, _programs(machine, resources)))
     return dangers
 
 

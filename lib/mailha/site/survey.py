@@ -17,6 +17,7 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.products import unsynced
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, without_included
+from mailha.products.kopano import exim_lmtp
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -145,7 +146,9 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         or bool(title) and not server and not is_docker, with_docker=is_docker,
         of_server=server.prepares if server else ())
     if strict:
-        unsynced.require_none(machine, [unit.name for unit in site.units])
+        unit_names = [unit.name for unit in site.units]
+        unsynced.require_none(machine, unit_names)
+        exim_lmtp.require_none(machine, unit_names)
     if only_inventory:
         return SiteSurvey(site)
     names = {*site.related, *_unit_files(machine, chosen)}
