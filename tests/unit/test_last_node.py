@@ -15,6 +15,7 @@ from fake_agent_machine import run_agents_on
 from fake_pair import pacemaker as fake_pacemaker
 from hangs import set_cluster_status
 
+from mailha.cli import sync_defer
 from mailha.cluster import last_node, pacemaker
 from mailha.node.commands import ChildResult
 from mailha.services import launch, partial, records, updating
@@ -251,9 +252,26 @@ def test_mail_is_deferred_while_a_delivery_may_lack_a_service(last, name, defers
     last.started()
     commands = [ran.argv for ran in last.machine.children.ran]
     assert (["systemctl", "start", deferral.UNIT] in commands) == defers
-    assert watch(last, 60) == [190] and deferral.is_requested(last.machine) == defers
+    assert watch(last, 60) == [190] and partial.requests_deferral(last.machine) == defers
     repairs(last, name)
     assert watch(last, 120)[-1] == 0 and not partial.requests_deferral(last.machine)
+
+
+def test_deferral_unit_runs_until_the_mail_server_has_returned(last, monkeypatch):
+    was_active = []
+
+    def apply(*_):
+        was_active.append(deferral.is_active(last.machine))
+        repairs(last, "cyrus")
+        watch(last, 120)
+
+    last.machine.children.answer(["systemctl"])
+    breaks(last, "cyrus")
+    last.started()
+    monkeypatch.setattr(sync_defer.soft_bounce, "apply", apply)
+    monkeypatch.setattr(sync_defer.soft_bounce, "main_files", lambda machine: [])
+    sync_defer.defer_until_current(last.machine, lambda line: None)
+    assert was_active == [True] and not deferral.is_active(last.machine)
 
 
 @pytest.mark.parametrize("name", ["elasticsearch", "core"])

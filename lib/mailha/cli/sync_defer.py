@@ -12,7 +12,7 @@ from mailha.node.deliveries import EXIM_UNITS
 from mailha.node.machine import Machine
 from mailha.node.systemd import notify
 from mailha.products.postfix import soft_bounce
-from mailha.services import flush_request
+from mailha.services import flush_request, partial
 from mailha.sync import deferral
 from mailha.sync.standby import StandbyWatch
 
@@ -35,7 +35,8 @@ def defer_until_current(machine: Machine, log: Callable[[str], None]) -> None:
 
     def has_reason() -> bool:
         watch.poll()
-        return watch.is_in_doubt or deferral.is_requested(machine)
+        lacks_service = partial.requests_deferral(machine)
+        return watch.is_in_doubt or lacks_service or deferral.is_requested(machine)
 
     if has_reason():
         _begin(machine, log)

@@ -17,7 +17,6 @@ from mailha.common import errors
 from mailha.node.cgroups import default_path
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
-from mailha.services import partial
 from mailha.sync.places import SyncPlaces
 
 UNIT = "mailha-deferral.service"
@@ -65,10 +64,8 @@ def _begin(machine: Machine, request: str, warn: Callable[[str], None]) -> None:
 
 
 def is_requested(machine: Machine) -> bool:
-    """Return True while there is a reason to defer."""
-    if requesters(machine) or machine.files.exists(MISSING_USERS):
-        return True
-    return partial.requests_deferral(machine)
+    """Return True while the configuration or the accounts are a reason to defer."""
+    return bool(requesters(machine)) or machine.files.exists(MISSING_USERS)
 
 
 def requesters(machine: Machine) -> list[str]:
