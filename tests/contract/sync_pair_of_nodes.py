@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 import os
 import select
+import signal
 import socket
 import subprocess
 import sys
@@ -69,6 +70,7 @@ class Nodes:
         peers.write(self.alice.machine, Peer("bob", "192.0.2.2"))
         self.settings: dict[str, Any] = {"include": ("/etc/",), "exclude": ("/etc/only-*",)}
         self.reachable = True
+        signal.signal(signal.SIGIO, signal.SIG_IGN)     # as the real sender does for its leases
         self._stop = StopRequest()
         self._thread: threading.Thread | None = None
         monkeypatch.setattr(sending, "POLL_INTERVAL", 0.01)
@@ -81,6 +83,7 @@ class Nodes:
     def start(self, generation: int = 1) -> None:
         """Start a sender on alice. Raise its error if it fails to start."""
         SyncSettings(RESOURCE, "alice", generation, **self.settings).write(self.alice.machine)
+        signal.signal(signal.SIGIO, signal.SIG_IGN)     # as the real sender does for its leases
         self._stop = StopRequest()
         failures: list[BaseException] = []
 
