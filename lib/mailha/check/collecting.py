@@ -236,7 +236,7 @@ def one_node_list(here: Inspection) -> list[str]:
     return [] if site.has_site(here.cib) else companions.read_one_node_list(here.machine)
 
 
-def neighbours(here: Inspection) -> dict[str, CompanionFacts] | None:
+def companion_facts(here: Inspection) -> dict[str, CompanionFacts] | None:
     """Return the companion services; None if the whole site moves."""
     return None if site.has_site(here.cib) else companions.collect(here.machine, here.cib)
 

@@ -212,7 +212,7 @@ TABLE = (
     Rule("used", _of_cluster(standby_files.collect), standby_files.find_problems),
     Rule("unwritable", _of_cluster(writing.collect), writing.find_problems),
     Rule("one_node", collecting.one_node_list),
-    Rule("neighbours", collecting.neighbours, postfix.find_problems),
+    Rule("neighbours", collecting.companion_facts, postfix.find_problems),
     Rule("waiting", _of_machine(local_mail.collect), local_mail.find_problems, Scope.MACHINE),
     Rule(find_problems=nodes.find_wrong_clocks),
     Rule("dangers", _dangers, settings.find_problems, Scope.MACHINE),

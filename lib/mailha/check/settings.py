@@ -33,12 +33,12 @@ def collect(machine: Machine, cib: Cib | None, products: Iterable[Product],
                         for setting, damage, remedy in product.dangers(machine, cib)]
     resources = all_resources(cib) if cib else []
     files = [resource.value("imapd_conf") for resource in resources]
-    for row in unsynced.used_by(_programs(machine, resources)) if cib else unsynced.TABLE:
+    programs = _programs(machine, resources) if cib else []
+    for row in unsynced.used_by(programs) if cib else unsynced.TABLE:
         with errors.recorded_in(unknown):
             dangers += map(list, unsynced.find(machine, row, list(filter(None, files))))
-    if cib:
-        with errors.recorded_in(unknown):
-            dangers += map(list, exim_lmtp.dangers(machine, _programs(machine, resources)))
+    with errors.recorded_in(unknown):
+        dangers += map(list, exim_lmtp.dangers(machine, programs))
     return dangers
 
 
