@@ -17,5 +17,6 @@ recipients    a record of the valid recipients that were rejected
 judge         the invariants that must hold after any fault
 rounds        one round: inject, heal, wait for the recovery, check the invariants
 act_rounds    one round on an example
+promise       another mode: random damage, and whether `mailha status` has told the truth about it
 ============  =====================================================================================
 """

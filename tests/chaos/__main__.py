@@ -17,6 +17,7 @@ from chaos.act_rounds import ActRound
 from chaos.example_pair import ExamplePair
 from chaos.examples import EXAMPLES
 from chaos.laboratory import TROUBLE, Laboratory
+from chaos.promise import rounds as damage_rounds
 from chaos.rounds import Round
 from chaos.setup_pair import SetupPair
 from chaos.sites import SITES
@@ -39,7 +40,21 @@ def parser() -> argparse.ArgumentParser:
                      default=[], help="run one round with these faults; may be repeated")
     top.add_argument("--list", action="store_true", help="list the faults and acts")
     top.add_argument("--keep-logs", action="store_true", help="also for a round that passes")
+    top.add_argument("--damage", type=round_numbers, metavar="FIRST[-LAST]",
+                     help="in these rounds, damage something that the site uses, move the mail, and "
+                          "compare the result with mailha status; round 0 does no damage")
+    top.add_argument("--results", type=Path, default=evidence.PLACE / "damage.jsonl", metavar="FILE",
+                     help="with --damage: append each round to this file (default: %(default)s)")
     return top
+
+
+def round_numbers(text: str) -> range:
+    """Parse FIRST or FIRST-LAST. Raises ValueError."""
+    first, _, last = text.partition("-")
+    numbers = range(int(first), int(last or first) + 1)
+    if not numbers:
+        raise ValueError(text)
+    return numbers
 
 
 def main(arguments: Optional[Sequence[str]] = None) -> int:
@@ -50,6 +65,8 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         for product in products:
             print("\n".join(describe(product)))
         return 0
+    if options.damage and (options.only or not options.product):
+        parser().error("--damage needs a mail server or an example, and takes no --only")
     try:
         only = {product: [strikes.parse(text, product) for text in options.only]
                 for product in products}
@@ -60,6 +77,11 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         print(f"seed {seed}", flush=True)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
+    if options.damage:
+        options.results.parent.mkdir(parents=True, exist_ok=True)
+        has_passed = damage_rounds.run(options.product, seed, options.damage, options.minutes,
+                                       options.results)
+        return 0 if has_passed else 1
     results: List[bool] = []
     try:
         for product in products:

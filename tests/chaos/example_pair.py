@@ -43,7 +43,9 @@ ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
 FUNCTIONS = Path(__file__).with_name("acts.sh").read_text()
 
 
-class _PatientCluster(Cluster):
+class PatientCluster(Cluster):
+    """The cluster of an example, with Corosync's timeouts for a busy host."""
+
     def _provision(self, node: str, disk: Path) -> None:
         super()._provision(node, disk)
         path = disk / "etc/corosync/corosync.conf"
@@ -63,7 +65,7 @@ class ExamplePair(Laboratory):
         """Describe the cluster."""
         self.example = example
         name = f"c{example.server[0]}{os.getpid()}"
-        self._cluster = _PatientCluster(example.product(), name, "bookworm", post_seconds=3.0)
+        self._cluster = PatientCluster(example.product(), name, "bookworm", post_seconds=3.0)
         cleanups = contextlib.ExitStack()
         cleanups.callback(self._cluster.lab.down)
         super().__init__(

@@ -34,6 +34,7 @@ class Example(NamedTuple):
     """An example with config-sync.
 
     server: the key of faults.SERVICES.
+    user, tester: see sites.Site.
     disk: the mount point of the mail disk.
     intake: the port and the protocol by which mail arrives.
     services: resource -> a pattern for the names of its units, and of its programs.
@@ -43,6 +44,7 @@ class Example(NamedTuple):
     server: str
     product: Callable[[], Product]
     user: Account
+    tester: Account
     intake: tuple[int, type[Smtp]]
     disk: str
     names: Names
@@ -71,6 +73,7 @@ EXAMPLES = {
         "bluemind",
         bluemind.ReplicatedBlueMind,
         Account(BLUEMIND_USERS[0].email, BLUEMIND_USERS[0].email, BLUEMIND_USERS[0].password),
+        Account(BLUEMIND_USERS[1].email, BLUEMIND_USERS[1].email, BLUEMIND_USERS[1].password),
         (bluemind.SMTP_PORT, Smtp),
         "/srv/bluemind",
         Names(
@@ -100,6 +103,7 @@ EXAMPLES = {
         "cyrus",
         _Cyrus,
         Account(f"{cyrus.USERS[0]}@{cyrus.DOMAIN}", cyrus.USERS[0], cyrus.PASSWORD),
+        Account(f"{cyrus.USERS[1]}@{cyrus.DOMAIN}", cyrus.USERS[1], cyrus.PASSWORD),
         (25, Smtp),
         "/var/spool/cyrus",
         Names(
@@ -127,6 +131,7 @@ EXAMPLES = {
         "kopano",
         _Kopano,
         Account(KOPANO_USERS[0].email, KOPANO_USERS[0].login, KOPANO_USERS[0].password),
+        Account(KOPANO_USERS[1].email, KOPANO_USERS[1].login, KOPANO_USERS[1].password),
         (kopano.LMTP_PORT, Lmtp),
         "/var/lib/kopano",
         Names(

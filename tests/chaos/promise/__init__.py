@@ -1,0 +1,17 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Compare what `mailha status` promises with what happens: `tests/run chaos --damage`.
+
+Nothing here imports mailha, or knows what it checks.
+
+========  =========================================================================================
+sites     the pairs: three examples, and those of `mailha setup`
+on_node   a program for the nodes, which looks at them, and does and undoes the damage
+pair      the cluster's commands, and a snapshot of all disks
+alone     the same site under systemd alone
+serving   what a site serves, as its users and its ports show
+survey    what the site uses, from a trace of its start
+draw      the damage and the move of a round
+verdict   the record of a round, its failures, and the score
+rounds    one round after the other
+========  =========================================================================================
+"""
