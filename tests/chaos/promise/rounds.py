@@ -19,6 +19,7 @@ from chaos.promise.serving import Client, Layout, Served
 from chaos.promise.verdict import Seen
 from mirrored import query
 from twonode import evidence
+from twonode.chassislog import POWER
 from twonode.lab import Lab
 from waiting import wait_for
 
@@ -73,7 +74,8 @@ class Trial:
         after = self._client.finally_served(pair.is_idle, target)
         seen.after = self._missing(after)
         seen.on_target = self._missing({name: target for name in after if after[name] == target})
-        done += [f"then {entry}" for entry in pair.lab.chassis_log(since=began)]
+        power = [entry for entry in pair.lab.chassis_log(since=began) if entry.who == POWER]
+        done += [f"{entry.node} was powered {entry.what}" for entry in power]
         if seen.after or verdict.judge(seen):
             evidence.save(pair.lab, logs)
         if seen.after:
