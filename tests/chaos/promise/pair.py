@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -79,7 +80,10 @@ class Pair:
 
     def is_idle(self) -> bool:
         """Return True if the cluster has nothing to do."""
-        return any("S_IDLE" in query(self.lab, node, CONTROLLER) for node in NODES)
+        for node in NODES:
+            if state := re.search(r"\bS_[A-Z]+", query(self.lab, node, CONTROLLER)):
+                return state[0] == "S_IDLE"
+        return False
 
     def status(self, node: str) -> dict[str, Any]:
         """Return the report of `mailha status`, after the comparisons that are due in time."""

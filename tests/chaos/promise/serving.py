@@ -97,10 +97,8 @@ class Client:
         deadline = time.monotonic() + LIMIT
         last, since = None, time.monotonic()
         while True:
-            served, holder = self._look()
             is_quiet = is_idle()
-            if is_quiet:
-                served.update(self._use_mail(holder))
+            served = self.now() if is_quiet else {}
             if served != last or not is_quiet:
                 last, since = served, time.monotonic()
             is_in_place = node is None or set(served.values()) == {node}
