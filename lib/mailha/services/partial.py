@@ -18,7 +18,7 @@ from mailha.agent.declaration import Call
 from mailha.agent.state_file import StateFile
 from mailha.cluster import last_node, pacemaker
 from mailha.common import errors
-from mailha.node.cgroups import default_path
+from mailha.node import deferral_unit
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.node.paths import DiskTimedOut
@@ -62,9 +62,6 @@ STAND_BY_FOR = 366 * 86400.0
 
 RECALLED_DIRECTORY = "/run/mailha/recalled"
 """Has a file for each resource whose ban from this node was lifted, because no node was left."""
-
-DEFERRAL_UNIT = "mailha-deferral.service"
-DEFERRAL_TIMEOUT = 15.0
 
 
 class Exited(errors.Failed):
@@ -287,11 +284,9 @@ class Shortfall:
 
     def _begin_deferral(self) -> None:
         """A command that delivers, or a server that runs only for a moment, could return mail."""
-        machine = self._machine
         try:
-            if not machine.cgroups.populated(default_path(DEFERRAL_UNIT)):
-                timeout = max(1.0, min(DEFERRAL_TIMEOUT, self._call.time_left() / 4))
-                machine.children.run(["systemctl", "start", DEFERRAL_UNIT], timeout=timeout)
+            if not deferral_unit.is_running(self._machine):
+                deferral_unit.start(self._machine, max(1.0, self._call.time_left() / 4))
         except errors.Failed as error:
             self._call.log.warning(f"mail for a missing service may bounce: {error.reason}")
 

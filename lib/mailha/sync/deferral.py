@@ -14,12 +14,12 @@ from __future__ import annotations
 from typing import Callable
 
 from mailha.common import errors
-from mailha.node.cgroups import default_path
+from mailha.node import deferral_unit
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
 from mailha.sync.places import SyncPlaces
 
-UNIT = "mailha-deferral.service"
+UNIT = deferral_unit.NAME
 
 DIRECTORY = "/run/mailha/deferral"
 
@@ -31,8 +31,6 @@ REQUESTS = f"{DIRECTORY}/resources"
 
 MISSING_USERS = f"{DIRECTORY}/missing-users"
 """Exists while the site runs here without a user whom the other node has."""
-
-START_TIMEOUT = 15.0
 
 
 def begin_if_outdated(machine: Machine, resource: str, warn: Callable[[str], None]) -> None:
@@ -54,11 +52,11 @@ def end_for_users(machine: Machine) -> None:
 
 def _begin(machine: Machine, request: str, warn: Callable[[str], None]) -> None:
     try:
-        if machine.files.exists(request) and machine.cgroups.populated(default_path(UNIT)):
+        if machine.files.exists(request) and deferral_unit.is_running(machine):
             return
         machine.files.make_directory(REQUESTS)
         machine.files.write_atomic(request, b"")
-        machine.children.run(["systemctl", "start", UNIT], timeout=START_TIMEOUT)
+        deferral_unit.start(machine)
     except errors.Failed as error:
         warn(f"mail for newer users may bounce: {error.reason}; see 'journalctl -u {UNIT}'")
 
