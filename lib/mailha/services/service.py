@@ -92,6 +92,8 @@ class Service(NamedTuple):
     """True if it accesses the data directly, so that two instances would damage the data."""
     receives_mail: bool = False
     """True if the MTA hands mail to it, or it decides whether a recipient exists."""
+    is_mta: bool = False
+    """True if it accepts mail from other servers, and keeps that mail in its queue."""
     stop_timeout: float | None = None
     """Seconds from SIGTERM to SIGKILL. 0 means the full timeout of the stop action, for a service
     that upgrades or recovers a database. None means the default; see effective_stop_timeout()."""

@@ -20,7 +20,6 @@ from mailha.services.partial import Shortfall
 from mailha.services.service import Group, Service
 
 CHECK = Service("storage-check", unit="")
-MTA = "postfix"
 
 CIB_TIMEOUT = 10.0
 
@@ -76,7 +75,7 @@ def hold_back(call: Call, machine: Machine, group: Group, shortfall: Shortfall) 
     """
     states = partial.of_all_resources(machine)
     unchecked = {resource for resource, state in states.items() if CHECK.name in state.missing}
-    held = [service for service in group.services if service.touches_data and service.name != MTA]
+    held = [service for service in group.services if service.touches_data and not service.is_mta]
     if not unchecked or not held:
         return
     configuration = cib.read(machine, min(CIB_TIMEOUT, call.time_left() / 4))

@@ -116,7 +116,7 @@ _SERVICES = mark_individual_restarts((
     Service("lmtpd", "bm-lmtpd.service", until=(5, 0), after=("ysnp", "cyrus"),
             touches_data=True, receives_mail=True, main="net.bluemind.lmtp.id1",
             listens=_listening_on("lmtp", 2400)),
-    Service("postfix", "postfix.service", after=("ysnp", "milter", "lmtpd"),
+    Service("postfix", "postfix.service", after=("ysnp", "milter", "lmtpd"), is_mta=True,
             touches_data=True, leader="master", listens=_listening_on("smtp", 25)),
     Service("hps", "bm-hps.service", until=(5, 0), needs=_NEEDS_CORE,
             main="net.bluemind.proxy.http.launcher.hpslauncher",

@@ -151,7 +151,7 @@ class Postfix(MailServer):
 
     def _group(self, unit: str, local_queue: str, listens: Sequence[Listening] = ()) -> Group:
         return Group(self.call.resource, SYSTEMD, [Service(
-            "postfix", unit, touches_data=True, leader="master", listens=listens,
+            "postfix", unit, touches_data=True, is_mta=True, leader="master", listens=listens,
             ready_when_active=True)], mount_points=[local_queue])
 
 
