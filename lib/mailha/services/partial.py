@@ -171,13 +171,21 @@ class Shortfall:
     missing: see State.
     is_retry: True in a monitor. The resource is active already, so no other node is asked for.
     earlier: the state to add to.
+    retried: the services that were missing before a monitor's attempt.
     """
 
     def __init__(
-        self, call: Call, machine: Machine, *, is_retry: bool = False, earlier: State | None = None
+        self,
+        call: Call,
+        machine: Machine,
+        *,
+        is_retry: bool = False,
+        earlier: State | None = None,
+        retried: Collection[str] = (),
     ) -> None:
         self.missing = dict(earlier.missing) if earlier else {}
         self.is_retry = is_retry
+        self.retried = retried
         self._call = call
         self._machine = machine
         self._defers = earlier is not None and earlier.defers
@@ -365,9 +373,10 @@ def _retry(
     lock = None
     try:
         lock = records.lock(machine, call.resource, timeout=0)
-        if not read(machine, call.resource).missing:
+        missing = read(machine, call.resource).missing
+        if not missing:
             return State()  # a start or stop by hand has come first
-        shortfall = Shortfall(call, machine, is_retry=True)
+        shortfall = Shortfall(call, machine, is_retry=True, retried=missing)
         retry(shortfall, machine.clock.monotonic() + call.time_left() * SHARE_OF_RETRY)
         return shortfall.save()
     except errors.MailhaError as error:

@@ -69,11 +69,31 @@ def start(server: MailServer) -> None:
 
 def retry(server: MailServer, shortfall: Shortfall, deadline: float) -> None:
     """Try to start the missing services in a monitor. See partial.monitor()."""
+    call, machine = server.call, server.machine
     server.deadline = deadline
     record = _read_record(server)
-    missing = partial.read(server.machine, server.call.resource).missing
-    recorded = record.without(missing).services if record else ()
-    _start_group(server, shortfall, record, {service.name for service in recorded})
+    recorded = record.without(shortfall.retried).services if record else ()
+    running = {service.name for service in recorded}
+    try:
+        group, release = _check_and_prepare(server, shortfall, record, running)
+        manager = _record_and_guard(server, group, release, {*running, *shortfall.missing})
+    except errors.MailhaError as error:
+        records.abort_if_stop_requested(machine, call.resource)
+        _keep_missing(server, shortfall, error)
+        return
+    group = group.without(running)
+    _stop_services(server, group.only(_find_stuck(server, group)))
+    started = _launch(server, shortfall, group, manager, release)
+    if started.services and not shortfall.missing:
+        flush_request.send(machine, call.log.warning, call.time_left() / 4)
+
+
+def _keep_missing(server: MailServer, shortfall: Shortfall, error: errors.MailhaError) -> None:
+    """End an attempt that has launched nothing. Not even a refusal stops what is running."""
+    known = {service.name: service for service in server.bare_group().services}
+    shortfall.missing.clear()
+    for name in shortfall.retried:
+        shortfall.add(known.get(name, Service(name, "")), str(error))
 
 
 def _require_single_node(server: MailServer) -> None:
@@ -122,25 +142,28 @@ def _is_running(server: MailServer, record: Group) -> bool:
                                                timeout=server.call.time_left() / 4))
 
 
-def _start_group(server: MailServer, shortfall: Shortfall, record: Group | None,
-                 running: Collection[str] = ()) -> None:
+def _start_group(server: MailServer, shortfall: Shortfall, record: Group | None) -> None:
     """Check the remaining preconditions, then start the group.
 
     record: the group that an earlier start recorded.
-    running: the recorded services that a monitor's attempt leaves as they are.
     """
     call, machine = server.call, server.machine
-    server.shortfall = shortfall
     try:
-        group, release = _check_and_prepare(server, shortfall, record, running)
-        manager = _record_and_guard(server, group, release, {*running, *shortfall.missing})
+        group, release = _check_and_prepare(server, shortfall, record)
+        manager = _record_and_guard(server, group, release, shortfall.missing)
     except errors.MailhaError as error:
         records.abort_if_stop_requested(machine, call.resource)
         _go_on_without_all(server, shortfall, error)
         return
-    group = group.without(running)
-    if shortfall.is_retry:
-        _stop_services(server, group.only(_find_stuck(server, group)))
+    started = _launch(server, shortfall, group, manager, release)
+    if started.services:
+        flush_request.send(machine, call.log.warning, call.time_left() / 4)
+
+
+def _launch(server: MailServer, shortfall: Shortfall, group: Group, manager: Manager,
+            release: VersionCheck | None) -> Group:
+    """Launch the services, and return those that are not missing."""
+    call, machine = server.call, server.machine
     launcher = Launcher(machine, group, manager, deadline=server.deadline, log=call.log,
                         explain=lambda service: server.explain_exit(service, release),
                         check_ready=server.check_ready, shortfall=shortfall,
@@ -157,14 +180,17 @@ def _start_group(server: MailServer, shortfall: Shortfall, record: Group | None,
     started = group.without(shortfall.missing)
     if started.services:
         server.after_start(started)
-    if started.services and not (shortfall.is_retry and shortfall.missing):
-        flush_request.send(machine, call.log.warning, call.time_left() / 4)
+    return started
 
 
 def _check_and_prepare(server: MailServer, shortfall: Shortfall, record: Group | None,
-                       running: Collection[str]) -> tuple[Group, VersionCheck | None]:
-    """Return the group to record and its version check, when the services may be launched."""
+                       running: Collection[str] = ()) -> tuple[Group, VersionCheck | None]:
+    """Return the group to record and its version check, when the services may be launched.
+
+    running: the recorded services that a monitor's attempt leaves as they are.
+    """
     call, machine = server.call, server.machine
+    server.shortfall = shortfall
     group = server.validate()
     wanted = group.without(running)
     storage_gate.hold_back(call, machine, wanted, shortfall)
@@ -228,13 +254,6 @@ def _record_and_guard(server: MailServer, group: Group, release: VersionCheck | 
 def _go_on_without_all(server: MailServer, shortfall: Shortfall, error: errors.MailhaError) -> None:
     """Handle an error that keeps all services from being launched. Raises it if the start fails."""
     call, machine = server.call, server.machine
-    if shortfall.is_retry:
-        # Nothing has been launched, so not even a refusal is a reason to stop what is running.
-        known = {service.name: service for service in server.bare_group().services}
-        shortfall.missing.clear()
-        for name in partial.read(machine, call.resource).missing:
-            shortfall.add(known.get(name, Service(name, "")), str(error))
-        return
     if partial.protects_data(error) or call.is_manual:
         raise error
     group = server.bare_group()
