@@ -55,9 +55,6 @@ Backups and certbot stop a service for a moment.
 RECOVER_AFTER = 120.0
 """Seconds for which a mail server or MTA may be down before Pacemaker must recover it."""
 
-STUCK_AFTER = 60.0
-"""Seconds after which a missing unit that runs without its sockets is started again."""
-
 KILL_AFTER = 90.0
 """How long the units are given to stop, in seconds. This matches systemd's default."""
 
@@ -378,7 +375,8 @@ def _review_missing_units(call: Call, machine: Machine, units: Sequence[SiteUnit
     for unit in units:
         if unit.name in state.missing and (unit.name in down or not unit.listens_on_any(sockets)):
             shortfall.add(_service(unit.name, call.parameters["part"]), state.missing[unit.name])
-    is_due = machine.clock.monotonic() - state.tried_at >= STUCK_AFTER
+    # A unit that has had the time to open its sockets opens them only at another start.
+    is_due = machine.clock.monotonic() - state.tried_at >= READY_TIMEOUT
     if is_due and not _is_updating(machine):
         # A restart of Docker would end the containers that work.
         active = machine.systemd.active(list(shortfall.missing), timeout=call.time_left() / 4)
