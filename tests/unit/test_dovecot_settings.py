@@ -11,7 +11,7 @@ from mailha.common import errors
 from mailha.node.sockets import ANY_ADDRESS
 from mailha.products.dovecot import doveconf, places
 from mailha.products.dovecot.doveconf import Certificate, Settings
-from mailha.products.dovecot.mailserver import disk_of
+from mailha.products.dovecot.validation import disk_of
 from mailha.products.dovecot.validation import dangers
 from mailha.services.service import Listening
 

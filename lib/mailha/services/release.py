@@ -59,7 +59,7 @@ class VersionCheck:
     def check(self) -> None:
         """Return normally if this version may open the data.
 
-        A missing record is only a warning, because a new installation has none. A damaged record
+        A missing record is accepted, because a new installation has none. A damaged record
         needs the administrator's approval, like a newer version: it may be in the format of a later
         mailha, and name a later version of the mail server.
 
@@ -79,8 +79,6 @@ class VersionCheck:
                                    f"{self._product} {self._installed} to open the data")
             return
         if last_run is None:
-            self._call.log.warning(f"{self._directory} has no record of the version that last ran; "
-                                   f"assuming that {self._product} {self._installed} is correct")
             return
         self._previous = last_run
         if self._installed.older(last_run.version):
@@ -121,6 +119,9 @@ class VersionCheck:
         A full disk is tolerated if the record already contains this version, because users can
         still read and delete mail. Raises errors.Failed for any other write failure.
         """
+        if self._previous is None and not self._accepted:
+            self._call.log.warning(f"{self._directory} has no record of the version that last ran; "
+                                   f"assuming that {self._product} {self._installed} is correct")
         node = self._call.node or "unknown"
         record = Record(self._software, self._installed, node,
                         self._machine.clock.wall())

@@ -21,6 +21,7 @@ from mailha.services import records
 from mailha.services.data import NotMounted, require
 from mailha.services.parameters import disk_timeout, optional_services
 from mailha.services.partial import Shortfall
+from mailha.services.release import VersionCheck
 from mailha.services.service import SYSTEMD, Group, Listening, Service
 
 START_FAILS = "after a restart or a failover the server will not start, and no user will get mail"
@@ -90,7 +91,27 @@ class Validation:
         """Return an alternative to installing a missing unit, for the remedy, or ""."""
         return ""
 
+    def version_check(self, group: Group) -> VersionCheck | None:
+        """Return the version check for the valid services, or None. Raises errors.MailhaError."""
+        return None
+
     # Methods that all products share
+
+    def refusals(self) -> Iterator[errors.MailhaError]:
+        """Yield the findings. If there is none, check the version, as the start does next."""
+        is_valid = True
+        for finding in self.findings():
+            is_valid = False
+            yield finding
+        if not is_valid or os.geteuid():        # only root can read the version on the data
+            return
+        try:
+            if check := self.version_check(self.group()):
+                check.check()
+        except errors.NotAllowedHere as error:
+            yield error
+        except errors.Failed as error:
+            self._call.log.info(f"the version was not checked: {error}")
 
     def group(self) -> Group:
         """Return the group of the services that can run here."""

@@ -8,7 +8,6 @@ import shlex
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.node.packages import Version
 from mailha.node.systemd import Unit
 from mailha.products.bluemind import group as bluemind_group
 from mailha.products.bluemind import monitor, profile, state, units
@@ -45,7 +44,7 @@ class BlueMind(MailServer):
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
-        self._version: Version | None = None
+        self._validation = BlueMindValidation(call, machine)
         self._core_state = ""
         self._not_installed_since: float | None = None
 
@@ -66,20 +65,12 @@ class BlueMind(MailServer):
 
     def validate(self) -> Group:
         """Return the group as this node would run it."""
-        validation = BlueMindValidation(self.call, self.machine)
-        group = validation.validate(self.shortfall)
-        self._version = validation.version
-        return group
+        self._validation = BlueMindValidation(self.call, self.machine)
+        return self._validation.validate(self.shortfall)
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the version check, or None if the group does not include bm-core.
-
-        Only bm-core upgrades the database.
-        """
-        if self._version is None or all(service.name != profile.CORE for service in group.services):
-            return None
-        return VersionCheck(self.call, self.machine, self._version, product="BlueMind",
-                            software=profile.SOFTWARE)
+        """Return the version check, or None if the group does not include bm-core."""
+        return self._validation.version_check(group)
 
     # Start
 
@@ -95,7 +86,8 @@ class BlueMind(MailServer):
 
     def _make_messages_synchronous(self) -> None:
         """Keep a power cut from emptying recent messages. A failure is only logged."""
-        for path in profile.of_release(self._version.release).unsynced if self._version else ():
+        version = self._validation.version
+        for path in profile.of_release(version.release).unsynced if version else ():
             try:
                 synchronous.enable(self.machine, path, _MESSAGE_DIRECTORY_LEVELS,
                                    disk_timeout(self.call))

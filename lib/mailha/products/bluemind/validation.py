@@ -21,6 +21,7 @@ from mailha.services import synchronous
 from mailha.services.data import NotMounted
 from mailha.services.parameters import disk_timeout, optional_services
 from mailha.services.partial import Shortfall
+from mailha.services.release import VersionCheck
 from mailha.services.service import Group, Service
 from mailha.services.validation import MissingAddress, Validation
 
@@ -36,7 +37,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     Validation does not require root, so it may report a file that the current user cannot read.
     """
     try:
-        yield from BlueMindValidation(call, machine).findings()
+        yield from BlueMindValidation(call, machine).refusals()
     except errors.MailhaError as error:
         yield error
 
@@ -63,6 +64,13 @@ class BlueMindValidation(Validation):
     def validate(self, shortfall: Shortfall | None = None) -> Group:
         """Return the group as this node would run it."""
         return with_programs(self._call, self._machine, super().validate(shortfall))
+
+    def version_check(self, group: Group) -> VersionCheck | None:
+        """Return None if the group does not include bm-core, which alone upgrades the database."""
+        if self.version is None or all(entry.name != profile.CORE for entry in group.services):
+            return None
+        return VersionCheck(self._call, self._machine, self.version, product="BlueMind",
+                            software=profile.SOFTWARE)
 
     def package(self, name: str) -> str:
         """Return the package for a service. It has the same name as the unit."""

@@ -17,7 +17,6 @@ from mailha.node import selinux
 from mailha.node.commands import ChildFailed
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
-from mailha.node.packages import Version
 from mailha.products.cyrus import (config_reader, damaged_mailboxes, master, profile, saslauthd,
                                    upgrade)
 from mailha.products.cyrus.group import PID_DIRECTORY, RUN_DIRECTORY, Configurations, CyrusInstance
@@ -51,7 +50,6 @@ class Cyrus(MailServer):
         super().__init__(call, machine)
         self._validation = CyrusValidation(call, machine)
         self._common_lock: FileLock | None = None
-        self._installed: Version | None = None
 
     def bare_group(self) -> Group:
         """Return the group as the parameters and the profile define it.
@@ -171,11 +169,7 @@ class Cyrus(MailServer):
 
     def release(self, group: Group) -> VersionCheck:
         """Return the version of the master that would run."""
-        instance = self._validation.instance
-        self._installed = master.version(self.machine, instance.program, instance.configuration,
-                                         disk_timeout(self.call))
-        return VersionCheck(self.call, self.machine, self._installed, product="Cyrus",
-                            software=profile.SOFTWARE, directory=instance.data)
+        return self._validation.version_check(group)
 
     def environment(self) -> Mapping[str, str]:
         """Return the environment for a master that runs without a unit."""
@@ -209,8 +203,9 @@ class Cyrus(MailServer):
             last_release = release.read(self.machine, instance.data, disk_timeout(self.call))
         except release.RecordDamaged:
             return              # the version check has already accepted this start
-        if last_release is not None and imapd is not None and self._installed is not None \
-                and upgrade.upgrades_list(last_release.version, self._installed):
+        installed = self._validation.installed
+        if last_release is not None and imapd is not None and installed is not None \
+                and upgrade.upgrades_list(last_release.version, installed):
             paths = [f"{directory}/cyr_dbtool" for directory in instance.homes()]
             tool = next(filter(self.machine.files.exists, paths), paths[0])
             upgrade.check_upgrade(self.machine, imapd, [tool, "-C", instance.configuration],

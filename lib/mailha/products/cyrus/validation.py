@@ -12,8 +12,9 @@ from mailha.node import mounts
 from mailha.node.cgroups import default_path
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
+from mailha.node.packages import Version
 from mailha.node.sockets import listens
-from mailha.products.cyrus import config_reader, conflicts, files, master
+from mailha.products.cyrus import config_reader, conflicts, files, master, profile
 from mailha.products.cyrus.conflicts import PathClaim
 from mailha.products.cyrus.group import NAME, Configurations, CyrusInstance
 from mailha.products.cyrus.imapd import (SIEVE_DEFAULT, TRANSIENT, ConfigurationForbidden,
@@ -21,6 +22,7 @@ from mailha.products.cyrus.imapd import (SIEVE_DEFAULT, TRANSIENT, Configuration
 from mailha.services import records
 from mailha.services.parameters import disk_timeout
 from mailha.services.partial import Shortfall
+from mailha.services.release import VersionCheck
 from mailha.services.service import SYSTEMD, Group, Listening, Service
 from mailha.services.validation import START_FAILS, Validation
 
@@ -29,7 +31,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the findings of validate-all, the most serious first. Non-root users see fewer."""
     try:
         validation = CyrusValidation(call, machine)
-        for finding in validation.findings():
+        for finding in validation.refusals():
             if not isinstance(finding, ConfigurationForbidden) or os.geteuid() == 0:
                 yield finding
         for name, suggestion in validation.misspelt().items():
@@ -71,12 +73,14 @@ class CyrusValidation(Validation):
 
     instance: the instance's paths, including the master once it has been found.
     configurations: its parsed configuration files.
+    installed: the version of its master, after version_check().
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine, [NAME], manager=call.parameters["manager"])
         self.instance = CyrusInstance(call)
         self.configurations = Configurations(call, machine, self.instance)
+        self.installed: Version | None = None
 
     def findings(self) -> Iterator[errors.MailhaError]:
         """Yield the problems that keep the instance from running here, the most serious first.
@@ -112,6 +116,14 @@ class CyrusValidation(Validation):
     def service(self, name: str) -> Service:
         """Return the instance as a service, with the listeners from its configuration."""
         return self.instance.service(self._call, self.configurations.places)
+
+    def version_check(self, group: Group) -> VersionCheck:
+        """Return the check of the master that would run."""
+        instance = self.instance
+        self.installed = master.version(self._machine, instance.program, instance.configuration,
+                                        disk_timeout(self._call))
+        return VersionCheck(self._call, self._machine, self.installed, product="Cyrus",
+                            software=profile.SOFTWARE, directory=instance.data)
 
     def package(self, name: str) -> str:
         """Return what to install to get the systemd unit, as the end of "install ..."."""

@@ -7,19 +7,13 @@ Dovecot counts as working only if it can look up its users.
 from __future__ import annotations
 
 import os
-from functools import cached_property
 from typing import Collection
 
 from mailha.agent.declaration import Call
-from mailha.cluster import boot
-from mailha.cluster.cib import Cib
-from mailha.cluster.constraints import on_same_node, started_after
-from mailha.cluster.disks import filesystems
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.files import resource_path
 from mailha.node.machine import Machine
-from mailha.node.mounts import is_mountpoint
 from mailha.products.dovecot import doveconf, last_pause, limits, locks, places, userdb
 from mailha.products.dovecot.profile import NAME, SERVICE
 from mailha.products.dovecot.validation import DovecotValidation, require_mail_disks
@@ -44,9 +38,6 @@ USER_TIMEOUT = 10.0
 FATAL = "Fatal: "
 """The prefix of the message that a Dovecot program logs before it exits."""
 
-CIB_TIMEOUT = 10.0
-"""Timeout for reading the cluster configuration, in seconds."""
-
 
 class Dovecot(MailServer):
     """One call of ocf:mailha:dovecot."""
@@ -64,28 +55,12 @@ class Dovecot(MailServer):
 
     def validate(self) -> Group:
         """Validate this node, keep the settings, and return the group."""
-        self._validation = DovecotValidation(self.call, self.machine)
+        self._validation = DovecotValidation(self.call, self.machine, self.checked_cib)
         return self._validation.validate()
-
-    @cached_property
-    def _disk(self) -> str:
-        """The mount point of the mail disk; "" outside a cluster. Raises errors.Failed."""
-        if not self.call.in_cluster:
-            return ""
-        timeout = min(CIB_TIMEOUT, self.call.time_left() / 4)
-        configuration = self.checked_cib or boot.current_or_stored_cib(self.machine, timeout)
-        directories = disk_of(configuration.on(self.call.node), self.call.resource)
-        if len(directories) > 1:        # a rule has chosen one of them
-            directories = [path for path in directories if is_mountpoint(self.machine, path)]
-        return directories[0] if directories else ""
 
     def release(self, group: Group) -> VersionCheck | None:
         """Return the version check; None outside a cluster or if the cluster mounts no disk."""
-        if not self._disk:
-            return None
-        installed = doveconf.version(self.machine, disk_timeout(self.call))
-        return VersionCheck(self.call, self.machine, installed, product="Dovecot", software=NAME,
-                            directory=self._disk)
+        return self._validation.version_check(group)
 
     # start
 
@@ -103,7 +78,7 @@ class Dovecot(MailServer):
         The user database cannot be queried yet, so the cluster's disk is searched as well as the
         disks that the settings name.
         """
-        disks = [*dict.fromkeys(filter(None, [*group.mount_points, self._disk]))]
+        disks = [*dict.fromkeys(filter(None, [*group.mount_points, self._validation.disk]))]
         timeout = disk_timeout(self.call)
         if not disks or any(state.processes for state in health.read_states(
                 self.machine, group, timeout=timeout, sockets=False)):
@@ -322,18 +297,3 @@ def _userdb_socket(service: Service) -> str:
     """Return the socket of the user database; "" if it is unknown."""
     return next((endpoint.host
                  for endpoint in service.extra_banners if endpoint.protocol == "connect"), "")
-
-
-def disk_of(configuration: Cib, resource: str) -> list[str]:
-    """Return the mount point of the mail disk; several if it depends on a rule.
-
-    The mail disk is taken to be the first Filesystem resource that starts before Dovecot on its
-    node. The mail directory cannot be used to find the disk, because it may be known only to the
-    user database, which cannot be queried before the start.
-    """
-    colocated = on_same_node(configuration, resource)
-    for disk in filesystems(configuration):
-        is_earlier = resource in started_after(configuration, disk.identifier)
-        if disk.identifier in colocated and is_earlier:
-            return [path.rstrip("/") for path in disk.possible("directory")]
-    return []

@@ -14,8 +14,8 @@ from mailha.products.dovecot import counters, doveconf
 from mailha.products.dovecot.agent import AGENT
 from mailha.products.dovecot.doveconf import Settings
 from mailha.products.dovecot.mail_store import DovecotStore
-from mailha.products.dovecot.mailserver import disk_of
 from mailha.products.dovecot.profile import NAME, SERVICE
+from mailha.products.dovecot.validation import disk_of
 from mailha.products.mail_store import MailStore
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.product import Accounts, ManagedResource, Product

@@ -8,9 +8,14 @@ match its key, or on the empty mount point of an unmounted disk.
 from __future__ import annotations
 
 import os
+from functools import cached_property
 from typing import Iterable, Iterator
 
 from mailha.agent.declaration import Call
+from mailha.cluster import boot
+from mailha.cluster.cib import Cib
+from mailha.cluster.constraints import on_same_node, started_after
+from mailha.cluster.disks import filesystems
 from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.commands import ChildFailed
@@ -21,7 +26,8 @@ from mailha.products.dovecot.profile import NAME, SERVICE
 from mailha.products.dovecot.userdb import SOCKET
 from mailha.services.data import NotMounted, require
 from mailha.services.parameters import disk_timeout
-from mailha.services.service import Listening, Service
+from mailha.services.release import VersionCheck
+from mailha.services.service import Group, Listening, Service
 from mailha.services.validation import Validation
 
 SYSTEM_DISKS = ("/", "/var")
@@ -29,6 +35,9 @@ SYSTEM_DISKS = ("/", "/var")
 
 OPENSSL_TIMEOUT = 5.0
 """Timeout for openssl, in seconds. It normally takes 0.01 s."""
+
+CIB_TIMEOUT = 10.0
+"""Timeout for reading the cluster configuration, in seconds."""
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
@@ -39,7 +48,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     if os.geteuid():
         return
     try:
-        yield from DovecotValidation(call, machine).findings()
+        yield from DovecotValidation(call, machine).refusals()
     except errors.MailhaError as error:
         yield error
 
@@ -48,11 +57,34 @@ class DovecotValidation(Validation):
     """One check of whether this node can run Dovecot.
 
     settings: the output of doveconf, after configuration() has run.
+    known_cib: the cluster's configuration, if the action has read it already.
     """
 
-    def __init__(self, call: Call, machine: Machine) -> None:
+    def __init__(self, call: Call, machine: Machine, known_cib: Cib | None = None) -> None:
         super().__init__(call, machine, [NAME])
         self.settings = Settings("")
+        self._known_cib = known_cib
+
+    @cached_property
+    def disk(self) -> str:
+        """The mount point of the mail disk; "" outside a cluster. Raises errors.Failed."""
+        call, machine = self._call, self._machine
+        if not call.in_cluster:
+            return ""
+        timeout = min(CIB_TIMEOUT, call.time_left() / 4)
+        configuration = self._known_cib or boot.current_or_stored_cib(machine, timeout)
+        directories = disk_of(configuration.on(call.node), call.resource)
+        if len(directories) > 1:        # a rule has chosen one of them
+            directories = [path for path in directories if mounts.is_mountpoint(machine, path)]
+        return directories[0] if directories else ""
+
+    def version_check(self, group: Group) -> VersionCheck | None:
+        """Return None outside a cluster, or if the cluster mounts no disk."""
+        if not self.disk:
+            return None
+        installed = doveconf.version(self._machine, disk_timeout(self._call))
+        return VersionCheck(self._call, self._machine, installed, product="Dovecot", software=NAME,
+                            directory=self.disk)
 
     def service(self, name: str) -> Service:
         """Return Dovecot as a service, with its listeners."""
@@ -123,6 +155,21 @@ class DovecotValidation(Validation):
                 *places.homes(self.settings), *places.of_settings(self.settings)])
         except errors.MailhaError as error:
             yield error
+
+
+def disk_of(configuration: Cib, resource: str) -> list[str]:
+    """Return the mount point of the mail disk; several if it depends on a rule.
+
+    The mail disk is taken to be the first Filesystem resource that starts before Dovecot on its
+    node. The mail directory cannot be used to find the disk, because it may be known only to the
+    user database, which cannot be queried before the start.
+    """
+    colocated = on_same_node(configuration, resource)
+    for disk in filesystems(configuration):
+        is_earlier = resource in started_after(configuration, disk.identifier)
+        if disk.identifier in colocated and is_earlier:
+            return [path.rstrip("/") for path in disk.possible("directory")]
+    return []
 
 
 def require_mail_disks(call: Call, machine: Machine, directories: Iterable[str],

@@ -18,7 +18,6 @@ from mailha.services.banners import BadBanner
 from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import output_path
-from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
 from mailha.services.service import DIRECT, Group, Service
 
@@ -85,15 +84,8 @@ class Kopano(MailServer):
         return group
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the version check, or None if the group does not include the server.
-
-        Only the server upgrades the database.
-        """
-        version = installed_version(self.call, self.machine, disk_timeout(self.call))
-        if not _runs_server(group):
-            return None
-        return VersionCheck(self.call, self.machine, version, product="Kopano",
-                            software=profile.SOFTWARE)
+        """Return the version check, or None if the group does not include the server."""
+        return KopanoValidation(self.call, self.machine).version_check(group)
 
     # Start
 

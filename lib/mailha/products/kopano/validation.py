@@ -9,12 +9,13 @@ from typing import Iterator
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.kopano import attachments, files
+from mailha.products.kopano import attachments, files, profile
 from mailha.products.kopano.configuration import ServiceConfiguration
 from mailha.products.kopano.group import configurations, installed_version, service
 from mailha.services import synchronous
 from mailha.services.parameters import disk_timeout
-from mailha.services.service import Service
+from mailha.services.release import VersionCheck
+from mailha.services.service import Group, Service
 from mailha.services.validation import Validation
 
 # Services that connect to the server at their server_socket.
@@ -30,7 +31,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """
     validation = KopanoValidation(call, machine)
     try:
-        yield from validation.findings()
+        yield from validation.refusals()
         loaded = validation.configurations
         for path in loaded["server"].data_paths if "server" in loaded else ():
             if not synchronous.is_enabled(machine, path, disk_timeout(call),
@@ -55,6 +56,14 @@ class KopanoValidation(Validation):
     def service(self, name: str) -> Service:
         """Return a service, completed from its configuration."""
         return service(self._call, self._machine, name, self.configurations.get(name))
+
+    def version_check(self, group: Group) -> VersionCheck | None:
+        """Return None if the group lacks the server, which alone upgrades the database."""
+        version = installed_version(self._call, self._machine, disk_timeout(self._call))
+        if all(entry.name != "server" for entry in group.services):
+            return None
+        return VersionCheck(self._call, self._machine, version, product="Kopano",
+                            software=profile.SOFTWARE)
 
     def package(self, name: str) -> str:
         """Return the package of a service."""

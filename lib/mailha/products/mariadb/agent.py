@@ -92,8 +92,7 @@ def _launch(call: Call, machine: Machine, shortfall: Shortfall, deadline: float)
     try:
         group, manager = _check_and_guard(call, machine)
         with errors.protecting_data():
-            # An instance of the template has settings of its own, so its directory is unknown.
-            is_instance = "@" in group.services[0].unit
+            is_instance = _is_instance(group.services[0].unit)
             replaced = None if is_instance else release.check_and_record(call, machine)
     except errors.MailhaError as error:
         if shortfall.is_retry:
@@ -129,15 +128,12 @@ def _launch(call: Call, machine: Machine, shortfall: Shortfall, deadline: float)
 
 def _check_and_guard(call: Call, machine: Machine) -> tuple[Group, SystemdManager]:
     """Raise the first finding, or else write the record and the guard."""
-    for finding in findings(call, machine):
-        raise finding
+    unit = _validate(call, machine)
     _unresponsive_timer(call, machine).reset()
     FaultTimer(call, machine, SETTINGS_DIRECTORY, call.resource).reset()
     # Use the unit's real name instead of an alias. The drop-in that keeps the unit from starting
     # outside the cluster is written under this name, and systemd must find it.
-    name = _unit(call)
-    unit = machine.systemd.units([name], timeout=call.time_left() / 4)[name]
-    group = _group(call, machine, unit.name)
+    group = _group(call, machine, unit)
     manager = SystemdManager(machine, group)
     manager.prepare(call.time_left() / 4)
     return group, manager
@@ -145,17 +141,30 @@ def _check_and_guard(call: Call, machine: Machine) -> tuple[Group, SystemdManage
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the problems that would make a start fail on this node."""
-    name = _unit(call)
     try:
-        unit = machine.systemd.units([name], timeout=call.time_left() / 4)[name]
-        if unit.load in ("masked", "not-found"):
-            raise errors.NotInstalled(f"the unit {name} is {unit.load} on this node",
-                                      remedy="install MariaDB, or correct the 'unit' parameter")
-        if call.in_cluster:
-            with errors.protecting_data():
-                _require_cluster_disk(call, machine)
+        unit = _validate(call, machine)
+        if not _is_instance(unit):
+            release.check(call, machine)
     except errors.MailhaError as error:
         yield error
+
+
+def _validate(call: Call, machine: Machine) -> str:
+    """Return the real name of the unit. Raises an error if the unit or its disk is missing."""
+    name = _unit(call)
+    unit = machine.systemd.units([name], timeout=call.time_left() / 4)[name]
+    if unit.load in ("masked", "not-found"):
+        raise errors.NotInstalled(f"the unit {name} is {unit.load} on this node",
+                                  remedy="install MariaDB, or correct the 'unit' parameter")
+    if call.in_cluster:
+        with errors.protecting_data():
+            _require_cluster_disk(call, machine)
+    return unit.name
+
+
+def _is_instance(unit: str) -> bool:
+    """An instance of the template has settings of its own, so its directory is unknown."""
+    return "@" in unit
 
 
 def _require_cluster_disk(call: Call, machine: Machine) -> None:

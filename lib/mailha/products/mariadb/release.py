@@ -7,6 +7,7 @@ may have converted the data without the agent, and a refusal would then stop the
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 
@@ -34,8 +35,7 @@ def check_and_record(call: Call, machine: Machine) -> release.Record | None:
     """
     timeout = disk_timeout(call)
     try:
-        output = machine.children.run(["mariadbd", "--version"], timeout=timeout).stdout
-        installed = Version("".join(re.findall(r"Ver ([\d.]+)", os.fsdecode(output))))
+        installed = _installed_version(machine, timeout)
         directory = data_directory(machine)
         last = release.read(machine, directory, timeout)
         record = release.Record("mariadb", installed, call.node or "unknown", machine.clock.wall())
@@ -48,6 +48,27 @@ def check_and_record(call: Call, machine: Machine) -> release.Record | None:
         return None
     if last is None or is_same:
         return None
+    _refuse_newer_data(installed, last, directory)
+    release.write(machine, directory, record, timeout)
+    return last
+
+
+def check(call: Call, machine: Machine) -> None:
+    """Raise the refusal of check_and_record(), and change nothing."""
+    timeout = disk_timeout(call)
+    with contextlib.suppress(errors.Failed):
+        installed = _installed_version(machine, timeout)
+        directory = data_directory(machine)
+        if last := release.read(machine, directory, timeout):
+            _refuse_newer_data(installed, last, directory)
+
+
+def _installed_version(machine: Machine, timeout: float) -> Version:
+    output = machine.children.run(["mariadbd", "--version"], timeout=timeout).stdout
+    return Version("".join(re.findall(r"Ver ([\d.]+)", os.fsdecode(output))))
+
+
+def _refuse_newer_data(installed: Version, last: release.Record, directory: str) -> None:
     if last.version.newer_release(installed):
         raise errors.NotAllowedHere(
             f"MariaDB {installed} on this node is older than {last.version}, which ran on this "
@@ -55,8 +76,6 @@ def check_and_record(call: Call, machine: Machine) -> release.Record | None:
             remedy=f"upgrade this node; only if a backup of {installed} has been restored, delete "
             f"{os.path.join(directory, release.RECORD_FILE_NAME)}",
         )
-    release.write(machine, directory, record, timeout)
-    return last
 
 
 def retract(call: Call, machine: Machine, last: release.Record) -> None:
