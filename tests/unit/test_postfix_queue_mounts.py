@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """ocf:mailha:postfix: where the queue is after a start, and what a stop leaves on the mail disk."""
 
+import contextlib
 import os
 import socket
 from unittest.mock import Mock
@@ -12,6 +13,7 @@ from fake_mounts import FakeMounts
 
 from mailha.agent import run
 from mailha.node.commands import ChildResult
+from mailha.node.systemd import NoSuchUnit
 from mailha.products.postfix import agent, integrity, ownership, queue
 from mailha.services.contents import REHEARSAL
 
@@ -67,7 +69,8 @@ class Node:
 
     def _systemctl(self, ran):
         for name in filter(lambda word: word.endswith(".service"), ran.argv):
-            getattr(self.machine.systemd, ran.argv[1])(name)
+            with contextlib.suppress(NoSuchUnit):  # the agent accepts that exit code
+                getattr(self.machine.systemd, ran.argv[1])(name)
         return ChildResult(0, b"", b"")
 
 

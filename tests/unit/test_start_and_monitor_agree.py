@@ -9,19 +9,28 @@ from __future__ import annotations
 
 import functools
 import itertools
+import re
 
 import cyrus_instance
 import pytest
 import test_dovecot_agent
 import test_mariadb_agent
+import test_postfix_queue_mounts
+import test_site_mounts_agent
 import test_site_services_agent
 from fake_agent_machine import run_agents_on
 from hangs import set_cluster_status
+from mariadb_programs import set_default_directory
 
-from mailha.agent import next_start
+from mailha.agent import next_start, run
+from mailha.products.postfix import agent as postfix_agent
+from mailha.services import release
 from mailha.services.contents import MAILSERVER
+from mailha.site import mounts_agent
 
 pytestmark = pytest.mark.all
+
+WITH_VERSION = ("bluemind", "kopano", "cyrus", "dovecot", "mariadb")
 
 
 class Resource:
@@ -29,6 +38,18 @@ class Resource:
 
     def __init__(self, machine, call):
         self.machine, self.call = machine, call
+
+
+def caller(agent, **parameters):
+    """Return a function that runs an action with an interval, and returns its exit code."""
+
+    def perform(action, interval):
+        environment = {"OCF_RESOURCE_INSTANCE": "it", "HA_logfacility": "none"}
+        for name, value in {"CRM_meta_interval": interval * 1000, **parameters}.items():
+            environment[f"OCF_RESKEY_{name}"] = str(value)
+        return run.perform(agent, [agent.name, action], environment)
+
+    return perform
 
 
 @pytest.fixture
@@ -66,11 +87,24 @@ def make(make_node, make_bluemind, tmp_path, monkeypatch, capfd, as_root):
 
     def mariadb():
         node = test_mariadb_agent.Node(capfd)
+        directory = tmp_path / f"mariadb{next(numbers)}"
+        directory.mkdir()
+        node.machine.files.make_directory(f"{directory}/mysql")
+        node.machine.children.answer(["mariadbd", "--version"], stdout=b"x Ver 10.11.6-MariaDB")
+        set_default_directory(node.machine, str(directory))
         run_agents_on(monkeypatch, node.machine)
         return Resource(
             node.machine,
             lambda action, level=0: node.call(action, 20 if action == "monitor" else 0),
         )
+
+    def postfix():
+        node = test_postfix_queue_mounts.Node(tmp_path / f"postfix{next(numbers)}")
+        return with_codes(node, caller(postfix_agent.AGENT, queue_dir=node.shared))
+
+    def site_mounts():
+        node = test_site_mounts_agent.Node(tmp_path / f"mounts{next(numbers)}")
+        return with_codes(node, caller(mounts_agent.AGENT))
 
     def site_services():
         node = test_site_services_agent.Node(MAILSERVER)
@@ -82,6 +116,8 @@ def make(make_node, make_bluemind, tmp_path, monkeypatch, capfd, as_root):
         "cyrus": cyrus,
         "dovecot": dovecot,
         "mariadb": mariadb,
+        "postfix": postfix,
+        "site-mounts": site_mounts,
         "site-services": site_services,
     }
 
@@ -115,10 +151,13 @@ def address_faults(machine):
 
 
 def program_faults(machine):
-    """Only the start reads the version. Pacemaker's tools fail only with Pacemaker."""
+    """A version that cannot be read is no refusal yet, and a monitor cannot try a mount.
+
+    Pacemaker's tools fail only with Pacemaker.
+    """
     for command in sorted({ran.argv[0] for ran in machine.children.ran} - {"systemctl"}):
-        reads_version = command.endswith(("dpkg-query", "dovecot", "cyr_info"))
-        if not reads_version and not command.startswith("/usr/sbin/"):
+        is_exempt = command.endswith(("dpkg-query", "dovecot", "cyr_info", "mount"))
+        if not is_exempt and not command.startswith("/usr/sbin/"):
             yield f"{command} fails", functools.partial(machine.children.answer, [command], code=89)
 
 
@@ -147,9 +186,7 @@ def foretell(resource):
 @pytest.mark.parametrize(
     "faults", [unit_faults, file_faults, address_faults, program_faults, port_faults]
 )
-@pytest.mark.parametrize(
-    "agent", ["bluemind", "kopano", "cyrus", "dovecot", "mariadb", "site-services"]
-)
+@pytest.mark.parametrize("agent", [*WITH_VERSION, "postfix", "site-mounts", "site-services"])
 def test_monitor_foretells_the_next_start(make, agent, faults):
     disagreements = []
     for name, _ in list(faults(make(agent).machine)):
@@ -168,3 +205,13 @@ def test_monitor_foretells_the_next_start(make, agent, faults):
         elif faults is port_faults and code == 190 and start != 0:
             disagreements.append(f"{name}: the monitor tolerates it, but the start fails: {why}")
     assert not disagreements, "\n".join(disagreements)
+
+
+@pytest.mark.parametrize("agent", WITH_VERSION)
+def test_monitor_foretells_that_the_version_is_refused(make, tmp_path, disk, agent):
+    resource = make(agent)
+    for record in [*tmp_path.rglob(release.RECORD_FILE_NAME), *disk.rglob(release.RECORD_FILE_NAME)]:
+        record.write_text(re.sub(r"(?m)^version .*", "version 99.1.0", record.read_text()))
+    code, reason = foretell(resource)
+    assert code == 190 and reason.startswith(next_start.REFUSED) and "older than 99.1.0" in reason
+    assert resource.call("stop")[0] == 0 and resource.call("start")[0] == 5

@@ -15,6 +15,7 @@ import os
 from typing import Callable, Iterable
 
 from mailha.agent.declaration import Call
+from mailha.agent.state_file import StateFile
 from mailha.common import errors
 from mailha.node.files import pack, resource_path
 from mailha.node.machine import Machine
@@ -88,6 +89,12 @@ def note_validation(call: Call, machine: Machine, refusal: str = "") -> None:
         machine.files.write_atomic(path, os.fsencode(refusal))
     except errors.Failed as error:
         call.log.info(f"cannot record the validation: {error}")
+
+
+def forget(call: Call, machine: Machine) -> None:
+    """Remove the result of the last validation at a stop. A failure is only logged."""
+    if warning := StateFile(machine, VALIDATED_DIRECTORY, call.resource).clear():
+        call.log.warning(warning)
 
 
 def require_possible(call: Call, machine: Machine) -> None:

@@ -42,6 +42,12 @@ SERVICES, MAILSERVER, MTA, JOBS = PARTS = ("services", "mailserver", "mta", "job
 """The parts of a site in start order. Each part is one ocf:mailha:site-services resource."""
 
 
+class Damaged(errors.Failed):
+    """FILE cannot be parsed."""
+
+    is_lasting = True
+
+
 class SiteUnit(NamedTuple):
     """A systemd unit that runs on the active node only.
 
@@ -155,8 +161,7 @@ def parse(text: str) -> Contents:
                             for unit in members["units"]]
         return Contents(**_known_members(Contents._fields, members))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise errors.Failed(f"{FILE} is damaged: {error}",
-                            remedy="copy it from the other node") from None
+        raise Damaged(f"{FILE} is damaged: {error}", remedy="copy it from the other node") from None
 
 
 def read(machine: Machine) -> Contents:

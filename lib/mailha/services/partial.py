@@ -135,9 +135,9 @@ def forget(call: Call, machine: Machine) -> None:
             name = TRIED_ATTRIBUTE + call.resource
             pacemaker.set_attribute(machine, name, value, ATTRIBUTE_TIMEOUT)
     _probation(call, machine).reset()
-    for directory in (DIRECTORY, next_start.VALIDATED_DIRECTORY):
-        if warning := StateFile(machine, directory, call.resource).clear():
-            call.log.warning(warning)
+    next_start.forget(call, machine)
+    if warning := StateFile(machine, DIRECTORY, call.resource).clear():
+        call.log.warning(warning)
 
 
 def _probation(call: Call, machine: Machine) -> FaultTimer:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The agent ocf:mailha:site-mounts: all directories of the site as one resource.
 
-The monitor reads only the mount table, so it never touches a disk that may hang.
+The monitor decides by the mount table alone, so it never waits for a disk that may hang.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import signal
 from itertools import chain
 from typing import Iterator, Mapping, Sequence
 
+from mailha.agent import next_start
 from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.values import Seconds
 from mailha.cluster import renames
@@ -22,7 +23,8 @@ from mailha.node.commands import ChildFailed
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable, is_at_or_below
-from mailha.services import contents
+from mailha.services import contents, updating
+from mailha.services.data import NotMounted
 from mailha.site import barriers
 from mailha.sync import freshness
 
@@ -58,12 +60,10 @@ def _prepare(call: Call, machine: Machine) -> None:
 
 def start(call: Call, machine: Machine) -> None:
     """Mount each directory that is not mounted yet. Raises errors.MailhaError."""
+    for finding in findings(call, machine):
+        raise finding
     site = contents.read(machine)
     table = mounts.mounts(machine)
-    for source in site.mounts.values():
-        if not _is_on_separate_disk(table, source):
-            raise errors.Failed(f"{source} is on the node's local disk, not on the mail disk",
-                                remedy="start the Filesystem resource of the mail disk first")
     # Write the record first, so that a stop finds every mount left by a failed start.
     _record(machine, call.resource, {**_recorded_mounts(machine, call.resource), **site.mounts})
     for directory, source in site.mounts.items():
@@ -163,6 +163,7 @@ def stop(call: Call, machine: Machine) -> None:
             machine.files.remove(resource_path(DIRECTORY, call.resource))
     except errors.MailhaError as error:
         call.log.warning(str(error))
+    next_start.forget(call, machine)
 
 
 def monitor(call: Call, machine: Machine) -> None:
@@ -179,14 +180,22 @@ def monitor(call: Call, machine: Machine) -> None:
     if missing:
         raise errors.Failed(f"{errors.join_names(missing)} is not mounted from the mail disk",
                             remedy="Pacemaker will mount it again")
+    updating.validate_between_updates(call, machine)
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the errors that would prevent a start on this node."""
     try:
-        contents.read(machine)
+        sources = contents.read(machine).mounts
+        table = mounts.mounts(machine)
     except errors.MailhaError as error:
         yield error
+        return
+    for source in sources.values():
+        if not _is_on_separate_disk(table, source):
+            yield NotMounted(f"{source} is on the node's local disk, not on the mail disk",
+                             remedy="start the Filesystem resource of the mail disk first")
+            return
 
 
 def stop_monitoring(machine: Machine, resource: str, directory: str) -> None:

@@ -23,6 +23,7 @@ import signal
 from dataclasses import replace
 from typing import Any, Iterable, Iterator, Mapping
 
+from mailha.agent import next_start
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Boolean, Choice, Path, Paths, Words
 from mailha.cluster import boot, pacemaker, renames
@@ -33,7 +34,7 @@ from mailha.common import errors
 from mailha.node import cgroups, mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.services import contents
+from mailha.services import contents, updating
 from mailha.sync import (accounts, control, deferral, freshness, hooks, selection, sent_mark,
                          settings, standby)
 from mailha.sync.cluster import NONE, delete_attributes, settings_of
@@ -221,6 +222,7 @@ def stop(call: Call, machine: Machine) -> None:
     """Stop the sender, also under a former name. Raises errors.Failed if it survives SIGKILL."""
     _stop_sender(call, machine, call.resource)
     _stop_orphans(call, machine)
+    next_start.forget(call, machine)
 
 
 def _stop_orphans(call: Call, machine: Machine) -> None:
@@ -300,6 +302,7 @@ def monitor(call: Call, machine: Machine) -> None:
         # The sender also makes a record, when a returned peer has newer files.
         deferral.begin_if_outdated(machine, call.resource, call.log.warning)
         standby.start_watch(machine, call.log.warning)
+    updating.validate_between_updates(call, machine)
     if code != errors.SUCCESS:
         raise errors.Degraded(reason)
 

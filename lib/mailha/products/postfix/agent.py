@@ -161,6 +161,8 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         if not os.geteuid() and machine.systemd.running():
             Postfix(call, machine).validate()
     except errors.MailhaError as error:
+        if isinstance(error, ChildFailed) and error.command[0] == "postconf" and error.exit_code:
+            error.is_lasting = True     # it cannot parse main.cf or master.cf
         yield error
 
 
