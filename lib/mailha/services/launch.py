@@ -70,6 +70,8 @@ class Launcher:
         seconds. The default checks the banner.
     full_disk: returns an error if a data disk is full.
     shortfall: the services to go on without. It is offered each required service that fails.
+    holds_up_mta: True if the MTA is a later resource. On the last node, it then waits for a slow
+        service only while is_recovering() returns True.
     failed: the services that it has taken. They may have processes left, which the caller stops.
     """
 
@@ -77,7 +79,8 @@ class Launcher:
                  deadline: float, log: Output, explain: Callable[[Service], str],
                  check_ready: Callable[[Service, float], None] | None = None,
                  full_disk: Callable[[], errors.Degraded | None] = lambda: None,
-                 shortfall: Shortfall | None = None) -> None:
+                 shortfall: Shortfall | None = None, holds_up_mta: bool = False,
+                 is_recovering: Callable[[], bool] = lambda: False) -> None:
         self._machine = machine
         self._group = group
         self._manager = manager
@@ -88,6 +91,8 @@ class Launcher:
         self._check_ready = check_ready or functools.partial(banners.check, machine)
         self._full_disk = full_disk
         self._shortfall = shortfall
+        self._holds_up_mta = holds_up_mta
+        self._is_recovering = is_recovering
         self._missing = {} if shortfall is None else shortfall.missing
         self.failed: set[str] = set()
         self._postponed: set[str] = set()
@@ -113,8 +118,9 @@ class Launcher:
         try:
             waves = self._group.waves()
             for wave in waves:
-                holds_up_nothing = wave is waves[-1] and not self._postponed and not self._missing
-                self._start(wave, math.inf if holds_up_nothing else PATIENCE)
+                holds_up_others = (wave is not waves[-1] or self._postponed or self._missing
+                                   or self._holds_up_mta)
+                self._start(wave, PATIENCE if holds_up_others else math.inf)
             if self._postponed:
                 self._start_postponed(waves)
             self._require_still_running()
@@ -136,9 +142,13 @@ class Launcher:
         return True
 
     def _start_postponed(self, waves: list[list[Service]]) -> None:
-        """Wait for the slow services. If one is missing anyway, leave that to the monitor."""
+        """Wait for the slow services, or leave them to the monitor.
+
+        The monitor takes over if a service is missing anyway, or if the MTA is waiting.
+        """
         self._postponed.clear()
-        if self._missing:
+        releases_mta = self._holds_up_mta and not self._is_recovering()
+        if self._missing or releases_mta:
             self._deadline = self._machine.clock.monotonic()
         for wave in waves:
             self._start(wave, math.inf)

@@ -37,9 +37,12 @@ class MailServer:
     checked_cib: the cluster's configuration, if the start action has read it to check fencing.
     shortfall: during a start, the services that it goes on without.
     validates_while_running: True if the agent's findings are valid for a running server too.
+    holds_up_mta: True if the MTA is a later resource, and is_still_starting() recognizes every
+        recovery of the data. On the last node, any other slow start is then left to the monitor.
     """
 
     validates_while_running = False
+    holds_up_mta = False
 
     def __init__(self, call: Call, machine: Machine) -> None:
         self.call = call

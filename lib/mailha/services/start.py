@@ -155,18 +155,20 @@ def _start_group(server: MailServer, shortfall: Shortfall, record: Group | None)
         records.abort_if_stop_requested(machine, call.resource)
         _go_on_without_all(server, shortfall, error)
         return
-    started = _launch(server, shortfall, group, manager, release)
+    started = _launch(server, shortfall, group, manager, release, holds_up_mta=server.holds_up_mta)
     if started.services:
         flush_request.send(machine, call.log.warning, call.time_left() / 4)
 
 
 def _launch(server: MailServer, shortfall: Shortfall, group: Group, manager: Manager,
-            release: VersionCheck | None) -> Group:
+            release: VersionCheck | None, *, holds_up_mta: bool = False) -> Group:
     """Launch the services, and return those that are not missing."""
     call, machine = server.call, server.machine
     launcher = Launcher(machine, group, manager, deadline=server.deadline, log=call.log,
                         explain=lambda service: server.explain_exit(service, release),
                         check_ready=server.check_ready, shortfall=shortfall,
+                        holds_up_mta=holds_up_mta,
+                        is_recovering=lambda: server.is_still_starting(group),
                         full_disk=lambda: data.find_full_or_warn(call, machine,
                                                                  data.directories(call, group)))
     try:

@@ -45,6 +45,7 @@ class Cyrus(MailServer):
     """One call of ocf:mailha:cyrus."""
 
     validates_while_running = True
+    holds_up_mta = True
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)

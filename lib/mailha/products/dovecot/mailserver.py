@@ -43,6 +43,7 @@ class Dovecot(MailServer):
     """One call of ocf:mailha:dovecot."""
 
     validates_while_running = True
+    holds_up_mta = True
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
