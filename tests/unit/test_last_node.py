@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from xml.etree import ElementTree
 
+import cyrus_instance
 import pytest
 import test_dovecot_agent
 import test_mariadb_agent
@@ -12,14 +13,15 @@ import test_site_services_agent
 import test_task_update_release
 from configurations import BOTH, Pacemaker, configuration, properties
 from fake_agent_machine import run_agents_on
+from fake_machine import FakeUnit, Program, Script
 from fake_pair import pacemaker as fake_pacemaker
 from hangs import set_cluster_status
 
 from mailha.cli import sync_defer
 from mailha.cluster import last_node, pacemaker
 from mailha.node.commands import ChildResult
-from mailha.services import launch, partial, records, updating
-from mailha.services.contents import MAILSERVER, MTA
+from mailha.services import contents, launch, partial, records, updating
+from mailha.services.contents import MAILSERVER, MTA, SiteUnit
 from mailha.sync import deferral
 
 NGINX_LOG = b"""nginx: configuration file /etc/nginx/nginx.conf test failed
@@ -32,10 +34,13 @@ Error: /usr/lib/postgresql/15/bin/pg_ctl start -D /var/lib/postgresql/15/main ex
 """
 """The newest line comes first, as journalctl --reverse prints them."""
 
+START_DEFERRAL = ["systemctl", "start", deferral.UNIT]
+
 
 def as_last(node, resource=None):
     node.pacemaker.define(resource or node.resource)
     node.pacemaker.nodes["bob"] = "off"
+    node.machine.children.answer(START_DEFERRAL)
     return node
 
 
@@ -247,14 +252,30 @@ def test_service_returns_within_two_minutes_and_nothing_else_restarts(last, name
 
 @pytest.mark.parametrize("name, defers", [("nginx", False), ("cyrus", True), ("postgresql", True)])
 def test_mail_is_deferred_while_a_delivery_may_lack_a_service(last, name, defers):
-    last.machine.children.answer(["systemctl", "start"])
     breaks(last, name)
     last.started()
     commands = [ran.argv for ran in last.machine.children.ran]
-    assert (["systemctl", "start", deferral.UNIT] in commands) == defers
+    assert (START_DEFERRAL in commands) == defers
     assert watch(last, 60) == [190] and partial.requests_deferral(last.machine) == defers
     repairs(last, name)
     assert watch(last, 120)[-1] == 0 and not partial.requests_deferral(last.machine)
+
+
+def test_postfix_accepts_no_mail_that_it_might_bounce(last):
+    last.machine.children.answer(START_DEFERRAL, code=1)
+    breaks(last, "cyrus")
+    last.started()
+    assert watch(last, 120) == [190] and starts(last, "postfix") == 0 and is_up(last, "nginx")
+    last.machine.children.answer(START_DEFERRAL)
+    assert watch(last, 60) == [190] and is_up(last, "postfix")
+
+
+def test_postfix_needs_no_deferral_once_the_mail_server_has_returned(last):
+    last.machine.children.answer(START_DEFERRAL, code=1)
+    breaks(last, "cyrus")
+    last.started()
+    repairs(last, "cyrus")
+    assert watch(last, 120)[-1] == 0 and is_up(last, "postfix")
 
 
 def test_deferral_unit_runs_until_the_mail_server_has_returned(last, monkeypatch):
@@ -361,6 +382,41 @@ def test_nothing_is_started_while_the_package_manager_works(last, monkeypatch):
     assert watch(last, 120) == [190]
 
 
+# What a monitor tolerates, because no restart helps. Another node may still lack the fault.
+
+
+def test_smtpd_that_does_not_start_moves_the_mail_only_if_another_node_can_try(last):
+    machine = last.machine
+    machine.processes.run(Program("/showq", listens={"/q/public/showq": Script(banner=b"p\0")}))
+    settings = b"queue_directory = /q\ndefault_process_limit = 2\nsmtpd_milters =\n"
+    machine.children.answer(["postconf", "-x"], stdout=settings)
+    machine.children.answer(["postconf", "-x", "-M"], stdout=b"25 inet n - y - - smtpd\n")
+    last.started().script("postfix", 25).mode = "unresponsive"
+    [endpoint] = last.unit("postfix").program.listens
+    machine.sockets.waiting[endpoint] = 1
+    assert "smtpd does not start" in last.monitor(10).reason and last.monitor(10).code == 190
+    last.stops()
+    last.pacemaker.nodes["bob"] = "online"
+    assert last.start().code == 1
+    last.stops()
+    as_last(last).started()
+    launches = starts(last, "postfix")
+    assert watch(last, 900) == [190] and is_up(last, "postfix")
+    last.script("postfix", 25).mode = "answers"
+    assert watch(last, 120)[-1] == 0 and starts(last, "postfix") == launches
+
+
+def test_user_database_that_is_away_moves_the_mail_only_if_another_node_can_try(dovecot):
+    answers = dovecot.unit.program.listens["/run/dovecot/auth-userdb"].answers
+    lookup, answers[b"USER"] = answers[b"USER"], b"FAIL\t1\n"
+    dovecot.cluster.nodes["bob"] = "online"
+    assert dovecot.call("start") == 1 and dovecot.call("stop") == 0
+    dovecot.cluster.nodes["bob"] = "off"
+    assert dovecot.call("start") == 0 and next_monitor(dovecot) == 190 and dovecot.is_running()
+    answers[b"USER"], master = lookup, dovecot.unit.main
+    assert next_monitor(dovecot) == 0 and dovecot.unit.main is master
+
+
 # What endangers the data
 
 
@@ -424,7 +480,7 @@ def test_kopano_waits_for_its_database_in_the_monitors(node):
 @pytest.fixture
 def dovecot(tmp_path, monkeypatch, as_root):
     node = test_dovecot_agent.Node(tmp_path)
-    cluster = Pacemaker(node.machine)
+    cluster = node.cluster = Pacemaker(node.machine)
     cluster.configuration = configuration(
         resources=BOTH + test_dovecot_agent.GROUP.format(node.disk)
     )
@@ -454,6 +510,34 @@ def test_dovecot_that_would_bounce_all_mail_stays_down(dovecot):
     assert partial.requests_deferral(dovecot.machine)
     dovecot.users = users
     assert next_monitor(dovecot) == 0 and dovecot.is_running()
+
+
+def test_dovecot_that_hangs_does_not_hold_up_the_mta_for_its_whole_timeout(dovecot):
+    dovecot.unit.program.listen_after = 200
+    assert dovecot.call("start", CRM_meta_timeout="900000") == 0
+    assert dovecot.machine.clock.slept < launch.PATIENCE + 10
+    assert partial.requests_deferral(dovecot.machine) and next_monitor(dovecot) == 190
+    assert next_monitor(dovecot) == 0 and dovecot.unit.starts == 1
+
+
+def test_slow_dovecot_gets_its_whole_timeout_while_another_node_can_try(dovecot):
+    dovecot.cluster.nodes["bob"] = "online"
+    dovecot.unit.program.listen_after = 150
+    assert dovecot.call("start") == 0 and next_monitor(dovecot) == 0 and dovecot.unit.starts == 1
+
+
+@pytest.mark.parametrize("recovers", [False, True])
+def test_cyrus_holds_up_the_mta_only_while_it_recovers(tmp_path, capfd, monkeypatch, recovers):
+    node = cyrus_instance.Node(tmp_path, capfd)
+    cyrus_instance.prepare(monkeypatch, node)
+    program = as_last(node, node.one.resource).units[node.one.resource].program
+    program.listen_after, program.children = 400, []
+    if recovers:
+        command = f"{cyrus_instance.BIN}/ctl_cyrusdb"
+        program.children.append(Program(command, arguments=["ctl_cyrusdb", "-r"], exit_after=400))
+    assert node.start(timeout=600).code == 0
+    assert (node.machine.clock.slept < launch.PATIENCE + 10) != recovers
+    assert node.monitor().code == (0 if recovers else 190)
 
 
 def test_mail_on_a_system_disk_ends_the_attempts(dovecot):
@@ -497,7 +581,6 @@ def test_site_services_keeps_the_other_units_and_never_fails(monkeypatch, as_roo
     node = test_site_services_agent.Node(part)
     node.pacemaker = Pacemaker(node.machine)
     run_agents_on(monkeypatch, node.machine)
-    node.machine.children.answer(["systemctl", "start", deferral.UNIT])
     node.machine.children.answer(["journalctl"], stdout=b"error in line 7")
     as_last(node).units["web.service"].program.exit_after = 0
     assert node.call("start") == 0
@@ -507,6 +590,27 @@ def test_site_services_keeps_the_other_units_and_never_fails(monkeypatch, as_roo
     assert partial.requests_deferral(node.machine) == (part == MAILSERVER)
     node.units["web.service"].program.exit_after = None
     assert node.watch(120)[-1] == 0 and node.units["redis.service"].starts == 1
+
+
+def test_mta_of_site_services_accepts_no_mail_that_it_might_bounce(monkeypatch, as_root, capfd):
+    node = test_site_services_agent.Node(MAILSERVER)
+    node.pacemaker = Pacemaker(node.machine)
+    run_agents_on(monkeypatch, node.machine)
+    as_last(node).units["web.service"].program.exit_after = 0
+    node.machine.children.answer(START_DEFERRAL, code=1)
+    assert node.call("start") == 0
+    exim = node.machine.systemd.add("exim4.service", FakeUnit(program=Program("/usr/sbin/exim4")))
+    node.units["exim4.service"] = exim
+    exim.program.listens = {("0.0.0.0", 25): Script()}
+    site = contents.read(node.machine)
+    site = site._replace(units=[*site.units, SiteUnit("exim4.service", MTA, True, ["0.0.0.0:25"])])
+    node.machine.files.put(contents.FILE, site.to_json().encode())
+    node.part, node.resource = MTA, f"mail_site_{MTA}"
+    as_last(node).machine.children.answer(START_DEFERRAL, code=1)
+    assert node.call("start") == 0 and node.watch(200) == [190] and exim.starts == 0
+    assert "mail for a missing service could bounce" in capfd.readouterr().err
+    node.machine.children.answer(START_DEFERRAL)
+    assert node.watch(120)[-1] == 0 and exim.starts == 1
 
 
 @pytest.mark.all

@@ -10,6 +10,7 @@ from mailha.agent.declaration import Action, Agent
 from mailha.common import errors
 from mailha.products.cyrus.imapd import ConfigurationUnusable
 from mailha.services.storage_gate import StorageGate
+from mailha.sync import deferral
 
 TYPO = ConfigurationUnusable("/etc/imapd.conf, line 3, has no colon")
 UNFIT = errors.NotAllowedHere("/var/lib/cyrus is on NFS")
@@ -27,6 +28,7 @@ class Storage:
         self._agent = Agent("storage", "", "", (), actions)
         node.pacemaker.define("storage", node.resource)
         node.pacemaker.nodes["bob"] = "off"
+        node.machine.children.answer(["systemctl", "start", deferral.UNIT])
 
     def _check(self, call, machine):
         if self.finding:

@@ -252,6 +252,8 @@ class Launcher:
             if service.name not in self._launched:
                 if self._stop_outside_unit(service):
                     return
+                if self._shortfall is not None:
+                    self._shortfall.require_safe_launch(service)
                 self._launched.add(service.name)
                 self._log.info(f"starting {service.name}")
                 self._manager.launch(service, self._systemd_timeout())

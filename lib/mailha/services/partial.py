@@ -123,6 +123,22 @@ def requests_deferral(machine: Machine) -> bool:
     return any(state.defers for state in of_all_resources(machine).values())
 
 
+def require_deferral(call: Call, machine: Machine) -> None:
+    """Raise errors.Failed if an MTA must not start, because it would not defer the mail.
+
+    Other servers then keep their mail, and try again.
+    """
+    if not requests_deferral(machine):
+        return
+    try:
+        deferral_unit.start(machine, max(1.0, call.time_left() / 4))
+    except errors.Failed as error:
+        raise errors.Failed(
+            f"mail for a missing service could bounce: {error.reason}",
+            remedy=f"see 'journalctl -u {deferral_unit.NAME}'",
+        ) from None
+
+
 def forget(call: Call, machine: Machine) -> None:
     """End the state at a stop, and tell the other nodes what did not start here. Never raises.
 
@@ -250,6 +266,11 @@ class Shortfall:
             self.add(service, error.cause if isinstance(error, Exited) else str(error))
         return True
 
+    def require_safe_launch(self, service: Service) -> None:
+        """Raise errors.Failed if the service must not run while others are missing."""
+        if service.is_mta:
+            require_deferral(self._call, self._machine)
+
     def add(self, service: Service, reason: str) -> None:
         """Go on without a service. Raises errors.Failed."""
         if service.name in self.missing:
@@ -291,7 +312,10 @@ class Shortfall:
         return state
 
     def _begin_deferral(self) -> None:
-        """A command that delivers, or a server that runs only for a moment, could return mail."""
+        """A command that delivers, or a server that runs only for a moment, could return mail.
+
+        After a failure, a running MTA is left alone, and each attempt of a monitor tries again.
+        """
         try:
             if not deferral_unit.is_running(self._machine):
                 deferral_unit.start(self._machine, max(1.0, self._call.time_left() / 4))

@@ -111,6 +111,8 @@ def _start(call: Call, machine: Machine, shortfall: Shortfall) -> None:
         docker.prepare(call, machine, site)
     records.write(machine, Group(call.resource, SYSTEMD, [
         Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
+    if part == MTA and _goes_on_without_mta(call, machine, shortfall, units):
+        return
     # systemd honours After=docker.service only if Docker's job is already queued.
     names = sorted((unit.name for unit in units), key=lambda name: name not in engine.OWN_UNITS)
     _systemctl(call, machine, "reset-failed", names)
@@ -140,6 +142,18 @@ def _start(call: Call, machine: Machine, shortfall: Shortfall) -> None:
             if not shortfall.is_last_node(names):
                 raise
             call.log.warning(str(error))        # the monitor starts the container again
+
+
+def _goes_on_without_mta(call: Call, machine: Machine, shortfall: Shortfall,
+                         units: Sequence[SiteUnit]) -> bool:
+    """Return True if the monitor must start the MTA, because it could bounce mail now."""
+    try:
+        partial.require_deferral(call, machine)
+    except errors.Failed as error:
+        if not shortfall.accept([_service(unit.name, MTA) for unit in units], error):
+            raise
+        return True
+    return False
 
 
 def _service(unit: str, part: str) -> Service:
@@ -409,6 +423,8 @@ def _restart_dead_units(call: Call, machine: Machine, units: Sequence[SiteUnit])
             to_restart.append(unit)
     names = [unit.name for unit in to_restart]
     if names and not updating.is_announced(call, machine):      # a pause may just have begun
+        if call.parameters["part"] == MTA:
+            partial.require_deferral(call, machine)
         call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; restarting")
         _systemctl(call, machine, "reset-failed", names)
         _systemctl(call, machine, "restart", names)
