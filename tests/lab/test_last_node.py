@@ -35,6 +35,8 @@ RETIRED_HOST = (
 BEHIND_PROXY = """touch /etc/nginx/bm-nginx-use-proxy-protocol
 sed -i 's/listen 443 ssl;/listen 443 ssl proxy_protocol;/' /etc/nginx/nginx.conf
 grep -c proxy_protocol /etc/nginx/nginx.conf"""
+FILL_RUN = """mount -o remount,size=$(($(df -k --output=used /run | tail -n 1) + 1024))k /run
+cat /dev/zero >/run/fill || true"""
 
 
 def on_both(lab, script):
@@ -115,6 +117,17 @@ class TestExample:
 
 
 class TestPairOfSetup:
+    def test_node_with_a_full_run_takes_over(self, lab, traffic):
+        first = healthy(lab)
+        last = other(lab, first)
+        sh(lab, last, FILL_RUN)
+        sh(lab, first, "crm_standby -v on")
+        is_up = "systemctl is-active dovecot && systemctl is-active postfix@-"
+        wait_for("the mail services", lambda: succeeds(lab, last, is_up), timeout=300)
+        traffic.flows("with a full /run")
+        sh(lab, last, "rm /run/fill; mount -o remount,size=50% /run")
+        sh(lab, first, "crm_standby -D")
+
     def test_postfix_queues_mail_while_dovecot_starts_on_no_node(self, lab, traffic):
         first = healthy(lab)
         last = other(lab, first)

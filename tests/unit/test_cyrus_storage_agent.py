@@ -747,7 +747,8 @@ def test_disk_without_space_only_degrades(node: CyrusNode, monkeypatch: pytest.M
     for spool_left, code in ((0, 190), (1 << 40, 0)):
         def statvfs(path: str, left: int = spool_left) -> Any:
             blocks = left if path.endswith("/var/spool/cyrus") else 1 << 40
-            return SimpleNamespace(f_frsize=room.f_frsize, f_bavail=blocks, f_bfree=blocks)
+            return SimpleNamespace(f_frsize=room.f_frsize, f_bavail=blocks, f_bfree=blocks,
+                                   f_blocks=0, f_files=0)
 
         monkeypatch.setattr(os, "statvfs", statvfs)
         result = node.monitor(level=10)

@@ -14,7 +14,7 @@ import time
 from typing import Iterator, Mapping, NoReturn, Sequence
 
 import mailha
-from mailha.agent import budget, internal_error, loading, metadata, next_start, output, trace
+from mailha.agent import budget, internal_error, loading, metadata, next_start, output, room, trace
 from mailha.agent.budget import ActionAlarm
 from mailha.agent.declaration import METADATA, RELOAD, VALIDATE, Agent, Call
 from mailha.agent.output import Output
@@ -92,6 +92,8 @@ def _dispatch(call: Call, environment: Mapping[str, str]) -> None:
         call.log.warning(f"{problem}; continuing as if it were not set")
     if call.agent.before is not None:
         call.agent.before(call, machine)
+    if call.action == "start" and not call.is_manual:
+        room.make(call, machine)
     if call.action == RELOAD:
         next_start.note_reload(call, machine)
     _run_handler(call, machine)
