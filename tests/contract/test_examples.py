@@ -22,7 +22,7 @@ from clusterplan import LIMIT
 from mailha.check.groups import colocation_command, order_commands
 from mailha.check.link_check import exposed_addresses
 from mailha.check.outages import TAKEOVER_HOLD
-from mailha.cluster.cib import NEW_NAMES, parse
+from mailha.cluster.cib import NEW_NAMES, all_resources, parse
 from mailha.cluster.disks import filesystems
 from mailha.site.backup.layout import restore_ban
 from mailha.tasks.takeover.hold import services_to_hold
@@ -67,6 +67,11 @@ REPLICATED = {"replicated-cyrus": ("drbd/cyrus", "cyrus-shared-storage"),
 
 SERVERS = {"bluemind": "bluemind_services", "cyrus": "cyrus_imapd", "dovecot": "dovecot_imapd",
            "kopano": "kopano_services"}
+
+GO_ON_WITHOUT = (*SERVERS, "mariadb", "postfix")
+"""The agents whose start succeeds on the last node although a service fails."""
+
+NEEDED = ("fence_ipmi", "fencing-guard", "drbd", "Filesystem", "cyrus-storage", "IPaddr2")
 
 CLIENTS = {f"clients-{name}": (f"clients/{name}", f"{name}-shared-storage") for name in SERVERS}
 """The examples that hold and wake clients: the file, and the example that it extends."""
@@ -569,6 +574,24 @@ def test_failing_ical_causes_a_failover_only_if_critical(
     assert "kopano_ical stop" in plan.changed()
     assert ("kopano_services stop" in plan.changed()) is moves
     assert ("kopano_gateway stop" in plan.changed()) is moves
+
+
+@pytest.mark.parametrize("example", variants(
+    [*FENCED, "cyrus-shared-storage", "dovecot-shared-storage", "bluemind-shared-storage",
+     "config-sync", "follows-cyrus", *CLIENTS]))
+def test_resource_that_starts_on_no_node_stops_no_mail(
+        machine: Sandbox, loaded: Examples, example: str) -> None:
+    """Only fencing, the data and the address may do that."""
+    cib = loaded[example]
+    resources = list(all_resources(parse(cib.encode())))
+    mail = {resource.identifier for resource in resources if resource.type in GO_ON_WITHOUT}
+    failures = []
+    for resource in resources:
+        if resource.type not in (*GO_ON_WITHOUT, *NEEDED):
+            for node in clusterplan.NODES:
+                failures += ["--op-inject", f"{resource.identifier}_start_0@{node}=1"]
+    plan = clusterplan.plan(machine, ready(cib), *failures)
+    assert failures and mail and all(plan.placed("start", name) for name in mail)
 
 
 @pytest.mark.parametrize("example, mail, follower", FOLLOWERS)

@@ -14,6 +14,7 @@ import pytest
 from configurations import DATA, Pacemaker
 from fake_machine import FakeMachine, FakeUnit, Program
 
+from mailha.agent import next_start
 from mailha.agent.declaration import Call
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
@@ -102,6 +103,19 @@ def node(monkeypatch: pytest.MonkeyPatch) -> Node:
 
 def code(failure: Optional[errors.MailhaError]) -> int:
     return 0 if failure is None else failure.code
+
+
+def test_monitor_foretells_that_a_masked_sender_would_not_start(node: Node) -> None:
+    node.do("start")
+    node.unit.load = "masked"
+    for pause in (0, next_start.INTERVAL, next_start.CONFIRM_AFTER):
+        node.machine.clock.sleep(pause)
+        assert node.monitor() is None
+    environment = {"OCF_RESOURCE_INSTANCE": "sync", "OCF_RESKEY_profile": "cyrus"}
+    call = Call(agent.AGENT, "monitor", environment, node.machine.clock.monotonic)
+    with pytest.raises(errors.Degraded, match="will be refused: the unit .* is masked"):
+        next_start.require_possible(call, node.machine)
+    assert node.do("stop") is None and not node.machine.files.names(next_start.VALIDATED_DIRECTORY)
 
 
 def test_sender_does_not_outlive_the_stop_after_a_rename(node: Node) -> None:
