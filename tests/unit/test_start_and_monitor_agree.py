@@ -207,6 +207,18 @@ def test_monitor_foretells_the_next_start(make, agent, faults):
     assert not disagreements, "\n".join(disagreements)
 
 
+def test_frequent_monitor_leaves_the_validation_to_the_deep_one(make):
+    resource = make("cyrus")
+    ran, validating = resource.machine.children.ran, set()
+    for level in [0, 0, 0, 0, 10] * 8:
+        resource.machine.clock.sleep(0 if level else 30)
+        ran.clear()
+        assert resource.call("monitor", level)[0] == 0
+        if any("version" in command.argv for command in ran):
+            validating.add(level)
+    assert validating == {10}
+
+
 @pytest.mark.parametrize("agent", WITH_VERSION)
 def test_monitor_foretells_that_the_version_is_refused(make, tmp_path, disk, agent):
     resource = make(agent)

@@ -32,6 +32,10 @@ VALIDATED_DIRECTORY = "/run/mailha/validated"
 INTERVAL = 300.0
 """Guarantee: a running resource is validated again after this many seconds."""
 
+DEEP_INTERVAL = 170.0
+"""INTERVAL for a monitor of depth 10. If that runs every two minutes, the frequent one stays cheap.
+"""
+
 CONFIRM_AFTER = 120.0
 """Seconds for which a refusal must last, because the administrator may be in the middle of an edit.
 """
@@ -72,7 +76,7 @@ def validate_if_due(call: Call, machine: Machine) -> None:
         if machine.files.text(path):
             note_validation(call, machine)
             note_reload(call, machine)
-        elif age >= INTERVAL:
+        elif age >= (DEEP_INTERVAL if call.check_level >= 10 else INTERVAL):
             note_validation(call, machine)
             try:
                 find = functools.partial(findings, call, machine)
