@@ -19,7 +19,7 @@ from xml.etree import ElementTree
 
 from twonode.lab import Lab
 
-from monitorcost.contestants import KOPANO_CLUSTERED, SERVICES, SYSTEMD, Clustered
+from monitorcost.contestants import KOPANO_CLUSTERED, MANUAL_NODE, SERVICES, SYSTEMD, Clustered
 from monitorcost.node import NODE
 
 INTERVAL = 1.0
@@ -41,7 +41,8 @@ CONFIGURATION = "\n".join([
     "property stonith-enabled=false no-quorum-policy=ignore",
     *[f"primitive systemd-{service} systemd:kopano-{service} {_MONITOR}" for service in SERVICES],
     f"group {SYSTEMD.resource} {' '.join(f'systemd-{service}' for service in SERVICES)} {_META}",
-    f"primitive {KOPANO_CLUSTERED.resource} ocf:mailha:kopano {_MONITOR} {_META}",
+    f"primitive {KOPANO_CLUSTERED.resource} ocf:mailha:kopano params manual_node={MANUAL_NODE} "
+    f"{_MONITOR} {_META}",
     *[f"location only-here-{name} {name} resource-discovery=exclusive inf: {NODE}"
       for name in (SYSTEMD.resource, KOPANO_CLUSTERED.resource)],
 ]) + "\n"

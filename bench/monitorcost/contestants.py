@@ -99,16 +99,29 @@ def filesystem(device: str, directory: str) -> Direct:
         "heartbeat", "Filesystem", device=device, directory=directory, fstype="ext4"),), TURNS)
 
 
+def validating(deep: Direct) -> Direct:
+    """Return a monitor of depth 10 that always has to ask whether the next start would succeed."""
+    [(_, environment)] = deep.commands
+    record = f"/run/mailha/validated/{environment['OCF_RESOURCE_INSTANCE']}"
+    return Direct(f"{deep.name}, validating",
+                  (program("/usr/bin/touch", "--date=-1 hour", record), *deep.commands))
+
+
+MANUAL_NODE = "alice"
+"""The benchmark's clusters have no fencing. Without this, a monitor would soon report that."""
+
 FILESYSTEM = filesystem("/dev/san-kopano", "/var/lib/kopano")
 
-KOPANO = Direct("ocf:mailha:kopano monitor", (agent("mailha", "kopano"),), TURNS)
+KOPANO = Direct("ocf:mailha:kopano monitor", (agent(
+    "mailha", "kopano", manual_node=MANUAL_NODE),), TURNS)
 
 KOPANO_DEEP = Direct("ocf:mailha:kopano monitor, depth 10",
-                     (agent("mailha", "kopano", level=10),), TURNS)
+                     (agent("mailha", "kopano", level=10, manual_node=MANUAL_NODE),), TURNS)
+
+KOPANO_VALIDATING = validating(KOPANO_DEEP)
 
 GUARD = Direct("ocf:mailha:fencing-guard monitor", (agent(
-    "mailha", "fencing-guard", manual_node="alice"),), TURNS)
-"""The guard for manual failover, because this benchmark's cluster has no fencing."""
+    "mailha", "fencing-guard", manual_node=MANUAL_NODE),), TURNS)
 
 KOPANO_CLUSTERED = Clustered("ocf:mailha:kopano, run by Pacemaker", "kopano", 1, 1)
 
@@ -142,25 +155,27 @@ HEARTBEAT = Direct("8 × ocf:heartbeat", (
           configfile="/etc/apache2/apache2.conf", statusurl="http://127.0.0.1/server-status"),
 ))
 
-OURS = (KOPANO, KOPANO_DEEP, GUARD, KOPANO_CLUSTERED)
+OURS = (KOPANO, KOPANO_DEEP, KOPANO_VALIDATING, GUARD, KOPANO_CLUSTERED)
 
 PEERS = (SYSTEMD, LSB_WITHOUT_SYSTEMD, LSB, OCF_PY, HEARTBEAT)
 
 ALL: Tuple[Contestant, ...] = (BARE, FILESYSTEM, *OURS, *PEERS)
 
-BLUEMIND = Direct("ocf:mailha:bluemind monitor", (agent("mailha", "bluemind"),), TURNS)
+BLUEMIND = Direct("ocf:mailha:bluemind monitor", (agent(
+    "mailha", "bluemind", manual_node=MANUAL_NODE),), TURNS)
 
 BLUEMIND_DEEP = Direct("ocf:mailha:bluemind monitor, depth 10",
-                       (agent("mailha", "bluemind", level=10),), TURNS)
+                       (agent("mailha", "bluemind", level=10, manual_node=MANUAL_NODE),), TURNS)
 
 CYRUS_ADDRESS, CYRUS_ROOT = "198.51.100.100", "/usr/local/cyrus-server1"
 
 CYRUS = Direct("ocf:mailha:cyrus monitor", (agent(
-    "mailha", "cyrus", "server1_cyrus", ip=CYRUS_ADDRESS, instance_root=CYRUS_ROOT),), TURNS)
+    "mailha", "cyrus", "server1_cyrus", ip=CYRUS_ADDRESS, instance_root=CYRUS_ROOT,
+    manual_node=MANUAL_NODE),), TURNS)
 
 CYRUS_DEEP = Direct("ocf:mailha:cyrus monitor, depth 10", (agent(
     "mailha", "cyrus", "server1_cyrus", level=10, ip=CYRUS_ADDRESS,
-    instance_root=CYRUS_ROOT),), TURNS)
+    instance_root=CYRUS_ROOT, manual_node=MANUAL_NODE),), TURNS)
 
 CYRUS_STORAGE = Direct("ocf:mailha:cyrus-storage monitor", (agent(
     "mailha", "cyrus-storage", "server1_storage", imapd_conf=f"{CYRUS_ROOT}/etc/imapd.conf"),),
@@ -191,16 +206,17 @@ class Field:
     compared: Tuple[Direct, ...]
 
 
-KOPANO_FIELD = Field(ALL, FILESYSTEM, (KOPANO, GUARD), (KOPANO_DEEP,))
+KOPANO_FIELD = Field(ALL, FILESYSTEM, (KOPANO, GUARD), (KOPANO_DEEP, KOPANO_VALIDATING))
 
 
 def bluemind_field(disk: Direct, units: Sequence[str]) -> Field:
     """Return the candidates for BlueMind. disk: its filesystem(). units: its services."""
-    return Field((BARE, disk, BLUEMIND, BLUEMIND_DEEP, is_active(units)), disk,
-                 (BLUEMIND,), (BLUEMIND_DEEP,))
+    deep = (BLUEMIND_DEEP, validating(BLUEMIND_DEEP))
+    return Field((BARE, disk, BLUEMIND, *deep, is_active(units)), disk, (BLUEMIND,), deep)
 
 
 def cyrus_field(disk: Direct, units: Sequence[str]) -> Field:
     """Return the candidates for one Cyrus instance. disk: its filesystem(). units: its services."""
-    return Field((BARE, disk, CYRUS, CYRUS_DEEP, CYRUS_STORAGE, CLIENTS, is_active(units)), disk,
-                 (CYRUS, CYRUS_STORAGE, CLIENTS), (CYRUS_DEEP,))
+    deep = (CYRUS_DEEP, validating(CYRUS_DEEP))
+    return Field((BARE, disk, CYRUS, *deep, CYRUS_STORAGE, CLIENTS, is_active(units)), disk,
+                 (CYRUS, CYRUS_STORAGE, CLIENTS), deep)
