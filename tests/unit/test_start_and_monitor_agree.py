@@ -222,7 +222,8 @@ def test_frequent_monitor_leaves_the_validation_to_the_deep_one(make):
 @pytest.mark.parametrize("agent", WITH_VERSION)
 def test_monitor_foretells_that_the_version_is_refused(make, tmp_path, disk, agent):
     resource = make(agent)
-    for record in [*tmp_path.rglob(release.RECORD_FILE_NAME), *disk.rglob(release.RECORD_FILE_NAME)]:
+    name = release.RECORD_FILE_NAME
+    for record in [*tmp_path.rglob(name), *disk.rglob(name)]:
         record.write_text(re.sub(r"(?m)^version .*", "version 99.1.0", record.read_text()))
     code, reason = foretell(resource)
     assert code == 190 and reason.startswith(next_start.REFUSED) and "older than 99.1.0" in reason

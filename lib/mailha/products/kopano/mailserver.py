@@ -8,7 +8,7 @@ from typing import Any, Mapping
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.kopano import busy, files, logs, monitor, profile, soap
+from mailha.products.kopano import busy, files, logs, monitor, soap
 from mailha.products.kopano.configuration import ServiceConfiguration
 from mailha.products.kopano.group import configurations, installed_version, manager, service
 from mailha.products.kopano.validation import KopanoValidation
