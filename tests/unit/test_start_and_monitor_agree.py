@@ -23,6 +23,7 @@ from hangs import set_cluster_status
 from mariadb_programs import set_default_directory
 
 from mailha.agent import next_start, run
+from mailha.common import errors
 from mailha.products.postfix import agent as postfix_agent
 from mailha.services import release
 from mailha.services.contents import MAILSERVER
@@ -205,6 +206,15 @@ def test_monitor_foretells_the_next_start(make, agent, faults):
         elif faults is port_faults and code == 190 and start != 0:
             disagreements.append(f"{name}: the monitor tolerates it, but the start fails: {why}")
     assert not disagreements, "\n".join(disagreements)
+
+
+def test_unreadable_package_lock_does_not_unmount_the_site(make, monkeypatch):
+    def is_locked(path):
+        raise errors.Failed(f"cannot check the lock on {path}")
+
+    resource = make("site-mounts")
+    monkeypatch.setattr(resource.machine.files, "is_locked", is_locked)
+    assert resource.call("monitor")[0] == 0
 
 
 def test_frequent_monitor_leaves_the_validation_to_the_deep_one(make):

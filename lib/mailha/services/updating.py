@@ -12,6 +12,7 @@ finished, no monitor checks the services, because updating a library may restart
 
 from __future__ import annotations
 
+import contextlib
 from typing import Callable, Sequence
 
 from mailha.agent import next_start
@@ -65,8 +66,9 @@ def monitor_unless_updating(call: Call, machine: Machine, monitor: Callable[[], 
 
 def validate_between_updates(call: Call, machine: Machine) -> None:
     """Let a recurring monitor ask whether the next start would be refused, if that is due."""
-    if call.is_recurring and not any(map(machine.files.is_locked, LOCKS)):
-        next_start.validate_if_due(call, machine)
+    with contextlib.suppress(errors.Failed):        # the next monitor asks again
+        if call.is_recurring and not any(map(machine.files.is_locked, LOCKS)):
+            next_start.validate_if_due(call, machine)
 
 
 def is_announced(call: Call, machine: Machine) -> bool:
