@@ -4,8 +4,12 @@
 from __future__ import annotations
 
 import pytest
+from fake_machine import FakeMachine
 from why_records import BEGIN, logs
 
+from mailha.common import errors
+from mailha.why import analysis, record
+from mailha.why.logs import Logs
 from mailha.why.node_losses import LossAnalyzer
 
 START = (0, "corosync[1]: [MAIN  ] Corosync Cluster Engine 3.1.7 starting up")
@@ -68,3 +72,26 @@ PANICS = (121, "pacemaker-controld[88]:  emerg: Signaling sbd[48] to panic")
 def test_self_reset_is_explained_by_the_first_reason(log, reason):
     explanation = LossAnalyzer(logs(bob=log)).explain("bob", BEGIN + 100, fenced=BEGIN + 120)
     assert ("reset itself" in explanation.more) == bool(reason) and reason in explanation.more
+
+
+def with_slow_journal(root, seconds):
+    machine = FakeMachine()
+    machine.root = str(root)
+    machine.children.answer(["journalctl"], stdout=b"the first line\n", takes=seconds)
+    return machine
+
+
+def test_slow_journal_is_read(tmp_path):
+    collected = record.collect(with_slow_journal(tmp_path, 4))
+    assert collected.files[record.LOG] == b"the first line\n" and not collected.unread
+
+
+def test_journal_that_times_out_is_named(tmp_path):
+    machine = with_slow_journal(tmp_path, 600)
+    warnings = []
+    with pytest.raises(errors.Failed, match="no readable"):
+        analysis.analyze(machine, [], None, warnings.append, lambda done, total: None)
+    assert warnings[-1].startswith("timed out reading Corosync's log, Pacemaker's log, ")
+    sent = record.NodeRecord.from_json(record.collect(machine).to_json())
+    explanation = LossAnalyzer(Logs([sent], {}, BEGIN)).explain(sent.node, BEGIN)
+    assert explanation.more.endswith("Its log could not be read in time.")

@@ -134,3 +134,12 @@ def test_commands_fit_the_cluster_and_names_are_quoted(resources, status, confir
     assert [shlex.split(item.command) for item in incident_text.open_items(now, [], None)] == [
         status, ["crm_resource", "--clear", "-r", resource], confirm,
         ["crm_resource", "--cleanup", "-r", resource, "-N", node], back]
+
+
+@pytest.mark.parametrize("start, ended", [(130, 130), (3000, None)])
+def test_late_start_by_an_unrecorded_dc_does_not_end_an_outage(start, ended):
+    """alice, the DC, has stopped mail and rebooted. bob was the DC until it was lost."""
+    before = cib(100, 1, operation("stop", 100), operation("monitor", 1, 7, expected=7))
+    probe = operation("monitor", 200, 7, expected=7, dc="second")
+    after = cib(4000, 9, probe, operation("start", start, dc="second"), states=("online", "lost"))
+    assert spans([before, after]) == [(100, ended, "started"), (4000, None, "started")]

@@ -25,6 +25,11 @@ from mailha.why.node_losses import LossAnalyzer
 CLOCK_SAMPLE_SIZE = 40
 """How many of the newest inputs are used to compare the clocks of the nodes."""
 
+_SUBJECTS = {record.CURRENT_CIB: "the CIB", record.FENCINGS: "the fencing history",
+             record.LOG: "Corosync's log", record.PACEMAKER_LOG: "Pacemaker's log",
+             record.WITNESS_LOG: "the log of corosync-qdevice", record.BOOTS: "the list of boots"}
+"""The words for each key of record.COMMANDS."""
+
 
 @dataclass
 class IncidentReport:
@@ -92,6 +97,9 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
     Raises errors.Failed if there is nothing to read.
     """
     records = copies.read(paths) if paths else collection.collect_all(machine, warn)
+    for node_record in records:
+        if node_record.unread:
+            warn(_describe_unread(node_record))
     series, clocks = _read_series(records, paths, warn)
     logs = Logs(records, clocks, series[-1].when)
     fencing_events = fencings(records, clocks, logs)
@@ -110,6 +118,12 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
             open_items.append(OpenItem(node, f"{message}. To see what to do, run", "mailha check"))
     return IncidentReport(series, shown, all_incidents, open_items,
                           watchdogs.absences(logs, since), LossAnalyzer(logs))
+
+
+def _describe_unread(node_record: record.NodeRecord) -> str:
+    subjects = errors.join_names([_SUBJECTS[name] for name in node_record.unread])
+    return (f"timed out reading {subjects} on {node_record.node}, so a cause may be missing; "
+            "run the command again")
 
 
 def _read_series(records: Sequence[record.NodeRecord], paths: Sequence[str],

@@ -77,6 +77,8 @@ class InputAnalysis:
     """
     condition: Cause | None = None
     """The cause of new stops that no change explains, unless they continue an earlier incident."""
+    restart: InputAnalysis | None = None
+    """A restart of the cluster whose inputs are missing. It does not explain these actions."""
 
 
 class CauseFinder:
@@ -121,15 +123,18 @@ class CauseFinder:
                                      step.now.when, own | (step.effects - otherwise)))
 
     def _explain_changes(self, before: SchedulerInput | None, now: SchedulerInput) -> InputAnalysis:
+        restart = None
         if before and now.restarted:
-            effects = self._effects(now.root)
-            return InputAnalysis(before, now, self._effects(before.root), effects,
-                                 [Cause(CibChange(RESTART, before, now), now.run_began, effects)])
+            effects = frozenset() if now.gap else self._effects(now.root)
+            cause = Cause(CibChange(RESTART, before, now), now.run_began, effects)
+            restart = InputAnalysis(before, now, self._effects(before.root), effects, [cause])
+            if not now.gap:
+                return restart
         if before is None or now.gap:
             planned, before = frozenset[Effect](), assumed_healthy(now)
         else:
             planned = self._effects(before.root)
-        step = InputAnalysis(before, now, planned, self._effects(now.root))
+        step = InputAnalysis(before, now, planned, self._effects(now.root), restart=restart)
         if step.effects:
             step.causes = self._causes(step, changes(before, now, planned))
         if now.lacks_quorum and not step.causes:

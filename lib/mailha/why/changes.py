@@ -12,7 +12,7 @@ from mailha.cluster.cib import boolean
 from mailha.cluster.status import (FAILURE_ATTRIBUTE_PREFIXES, JOINING, LEFT, LOST, ONLINE,
                                    TRANSIENT_ATTRIBUTES_XPATH, UNRESPONSIVE, attributes, failures,
                                    histories, mark_online, membership, remove_failures)
-from mailha.why.inputs import SchedulerInput
+from mailha.why.inputs import SHUTDOWN, SchedulerInput
 
 Effect = tuple[str, str, str]
 """Operation, resource and node, as in ("stop", "mail_ip", "alice").
@@ -35,9 +35,6 @@ PROMOTION_SCORE_PREFIX = "master-"
 
 HEALTH_PREFIX = "#health"
 """The prefix of the node attributes that node-health-strategy acts on."""
-
-SHUTDOWN = "shutdown"
-"""The attribute of a node that is shutting down. Its value is the time of the request."""
 
 _AUTOMATIC_PROPERTIES = {"last-lrm-refresh", "dc-version", "cluster-infrastructure",
                          "have-watchdog",

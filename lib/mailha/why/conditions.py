@@ -13,8 +13,8 @@ from xml.etree.ElementTree import Element
 
 from mailha.cluster.status import FAILURE_ATTRIBUTE_PREFIXES, histories
 from mailha.prove.scheduler import PlannedAction
-from mailha.why.changes import HEALTH_PREFIX, SHUTDOWN, Effect, Key
-from mailha.why.inputs import SchedulerInput
+from mailha.why.changes import HEALTH_PREFIX, Effect, Key
+from mailha.why.inputs import SHUTDOWN, SchedulerInput
 
 CONDITION: Key = ("condition",)
 """The key of such a cause. The `now` of its CibChange is the description, or "" if none is

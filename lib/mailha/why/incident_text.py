@@ -19,11 +19,11 @@ from mailha.why import active_twice
 from mailha.why.active_twice import ACTIVE_TWICE
 from mailha.why.causes import RESTART, TIME, Cause
 from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROMOTION_SCORE_PREFIX,
-                                QUORUM, SHUTDOWN, TICKET, CibChange)
+                                QUORUM, TICKET, CibChange)
 from mailha.why.conditions import CONDITION
 from mailha.why.fencings import Fencing
-from mailha.why.incidents import UNKNOWN, Incident, staying_nodes
-from mailha.why.inputs import SchedulerInput
+from mailha.why.incidents import UNKNOWN, Incident
+from mailha.why.inputs import SHUTDOWN, SchedulerInput, staying_nodes
 from mailha.why.node_losses import Explanation, LossAnalyzer
 from mailha.why.outages import PROMOTED, Outage, down_resources, running_resources, services
 from mailha.why.record import time_of_day
@@ -299,8 +299,8 @@ def remarks(incident: Incident, losses: LossAnalyzer) -> list[str]:
                 "Clients may have waited longer, until the provider had moved the address: see "
                 f"'journalctl -u mailha-address@{outage.resource}' on {outage.is_on}.")
     if any(outage.unrecorded for outage in incident.outages):
-        sentences.append(
-            "The end of this outage is unknown: all nodes stopped before it was saved.")
+        sentences.append("The end of this outage is unknown: all nodes stopped before it was "
+                         "saved, or the records of that time are missing.")
     return list(dict.fromkeys(filter(None, sentences)))
 
 
@@ -329,7 +329,8 @@ def timeline(incident: Incident, losses: LossAnalyzer) -> list[tuple[float, str]
         if outage.ended:
             # Clones, and resources that start after a cluster restart, have not moved.
             resource = incident.pe_input.resources.get(outage.resource)
-            moved = not (incident.pe_input.restarted or resource and resource.is_cloned)
+            is_restart = incident.causes[0].change.key == RESTART
+            moved = not (is_restart or resource and resource.is_cloned)
             by_route.setdefault((outage.was_on if moved else "", outage.is_on, outage.role),
                                 []).append(outage)
     for (old, new, role), moves in by_route.items():

@@ -13,13 +13,13 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Callable, Iterator, NamedTuple, Sequence
 
-from mailha.cluster.status import LEFT, LOST, ONLINE, FailedRun, attributes, membership
+from mailha.cluster.status import LEFT, LOST, ONLINE, FailedRun, membership
 from mailha.why.active_twice import ACTIVE_TWICE
 from mailha.why.causes import RESTART, Cause, CauseFinder, InputAnalysis
-from mailha.why.changes import (ATTRIBUTE, FAILURE, NODE, PROMOTION_SCORE_PREFIX, QUORUM, SHUTDOWN,
+from mailha.why.changes import (ATTRIBUTE, FAILURE, NODE, PROMOTION_SCORE_PREFIX, QUORUM,
                                 CibChange, Effect, Key)
 from mailha.why.fencings import Fencing
-from mailha.why.inputs import SchedulerInput
+from mailha.why.inputs import SHUTDOWN, SchedulerInput, leaving_nodes, staying_nodes
 from mailha.why.logs import Logs
 from mailha.why.node_losses import STILL_RUNNING, Explanation, LossAnalyzer
 from mailha.why.outages import (DOWN, PROMOTED, UNRECORDED, UP, Outage, ResourceEvent,
@@ -138,7 +138,8 @@ class Incident:
             (NODE, outage.was_on), (FAILURE, outage.was_on, outage.resource)}
         # A sequence of stops may take long, so accept outages until the earlier ones have ended.
         until = max([self.began + STOP_WINDOW, self.inputs[-1].when + STOP_WINDOW,
-                     *(earlier.ended or math.inf for earlier in self.outages)])
+                     *(earlier.ended or math.inf for earlier in self.outages
+                       if not earlier.unrecorded)])
         return bool(affected) and self.began <= outage.began <= until
 
     def has_caused_fencing(self, fencing: Fencing) -> bool:
@@ -283,7 +284,7 @@ def _last_results(steps: Sequence[InputAnalysis], logs: Logs) -> dict[str, list[
     These results come from the logs, because the scheduler did not run again to save them.
     """
     events: dict[str, list[ResourceEvent]] = {}
-    for step in steps:
+    for step in (step.restart or step for step in steps):
         before, leaving = step.before, leaving_nodes(step.before)
         for verb, name, node in step.planned if step.now.restarted else ():
             if name not in services(before):
@@ -300,18 +301,6 @@ def _last_results(steps: Sequence[InputAnalysis], logs: Logs) -> dict[str, list[
                     ResourceEvent(done + 0.5, UP, node) if done else
                     ResourceEvent(before.when + 0.5, UNRECORDED, node))
     return events
-
-
-def leaving_nodes(pe_input: SchedulerInput) -> set[str]:
-    """Return the nodes that were asked to shut down."""
-    return {node for node, state in pe_input.states.items()
-            if attributes(state).get(SHUTDOWN, "0") != "0"}
-
-
-def staying_nodes(pe_input: SchedulerInput) -> list[str]:
-    """Return the nodes that are online and were not asked to shut down."""
-    return sorted(node for node, state in pe_input.states.items()
-                  if membership(state) == ONLINE and node not in leaving_nodes(pe_input))
 
 
 def _backdate_outages(incident: Incident, losses: LossAnalyzer) -> None:
@@ -364,6 +353,8 @@ def _assign_outages(incidents: Sequence[Incident], episode: Episode, fencings: S
 
 def _add_step(step: InputAnalysis, incidents: list[Incident]) -> None:
     """Add an analyzed input to the incident that it continues, or start a new incident."""
+    if step.restart:
+        _add_step(step.restart, incidents)
     if step.late:
         incidents.append(Incident([step.late], step.now))
         incidents[-1].add_input(step.late.effects, step.now)

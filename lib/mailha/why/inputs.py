@@ -18,8 +18,12 @@ from typing import Iterable, Mapping, Sequence
 from xml.etree.ElementTree import Element
 
 from mailha.cluster.cib import Cib, Resource, all_resources, boolean, document, property_values
-from mailha.cluster.status import LOST, ONLINE, membership, normalize_membership, number
+from mailha.cluster.status import (LOST, ONLINE, attributes, histories, membership,
+                                   normalize_membership, number)
 from mailha.why.record import CURRENT_CIB, FENCINGS, MAX_SIZE, NodeRecord
+
+SHUTDOWN = "shutdown"
+"""The attribute of a node that is shutting down. Its value is the time of the request."""
 
 CLOCK_TOLERANCE = 5
 """Clock differences between nodes up to this many seconds are ignored."""
@@ -34,7 +38,7 @@ class SchedulerInput:
     dc: the name of the DC.
     cut: True if this DC and a second DC each recorded the other as lost. This means that the
         network was cut and no node died.
-    gap: True if the previous input was deleted.
+    gap: True if the previous input is missing: it was deleted, or another node has it.
     configuration_age: the number of seconds since the last configuration change.
     restarted: True for the first input after all nodes had stopped.
     dated: True if the input has an execution-date.
@@ -153,6 +157,18 @@ def _parse_attributes(tag: bytes) -> dict[str, str]:
     return dict(re.findall(r'([\w-]+)="([^"]*)"', tag.decode("utf-8", "replace")))
 
 
+def leaving_nodes(pe_input: SchedulerInput) -> set[str]:
+    """Return the nodes that were asked to shut down."""
+    return {node for node, state in pe_input.states.items()
+            if attributes(state).get(SHUTDOWN, "0") != "0"}
+
+
+def staying_nodes(pe_input: SchedulerInput) -> list[str]:
+    """Return the nodes that are online and were not asked to shut down."""
+    return sorted(node for node, state in pe_input.states.items()
+                  if membership(state) == ONLINE and node not in leaving_nodes(pe_input))
+
+
 def read_in_order(records: Sequence[NodeRecord], clocks: Mapping[str, int] = {}
                   ) -> tuple[list[SchedulerInput], dict[str, str]]:
     """Return the readable inputs of all nodes in order, and the error for each unreadable one.
@@ -190,7 +206,35 @@ def read_in_order(records: Sequence[NodeRecord], clocks: Mapping[str, int] = {}
     for before, now in zip(series, series[1:]):
         if not now.dated:
             now.when = max(now.when, before.when)
+        if _had_another_dc(before, now):
+            now.gap = True
+            now.restarted = now.restarted or not staying_nodes(before)
     return series, unreadable
+
+
+def _had_another_dc(before: SchedulerInput, now: SchedulerInput) -> bool:
+    """Return True if a DC whose inputs are missing has acted between two inputs.
+
+    Pacemaker probes only a resource without a history on that node. So `before` has not caused the
+    new probe of a resource whose history it shows.
+    """
+    if now.transitions <= before.transitions:
+        return False
+    for node in before.states.keys() & now.states.keys():
+        known = {history.get("id") for history in histories(before.states[node]) if len(history)}
+        for history in histories(now.states[node]):
+            if history.get("id") in known and not _probing_dcs(history) <= before.transitions:
+                return True
+    return False
+
+
+def _probing_dcs(history: Element) -> set[bytes]:
+    """Return the UUIDs in the transition keys of a resource's probes."""
+    uuids = set()
+    for operation in history:
+        if operation.get("operation") == "monitor" and operation.get("interval") == "0":
+            uuids.add(operation.get("transition-key", "").rpartition(":")[2].encode())
+    return uuids
 
 
 def _estimate_times(inputs: Sequence[SchedulerInput]) -> None:

@@ -8,7 +8,7 @@ import re
 import time
 from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
-from mailha.why.record import BOOTS, LOGS, NodeRecord, parse_time
+from mailha.why.record import BOOTS, LOG, LOGS, NodeRecord, parse_time
 
 _TIME_WITH_ZONE = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)[.\d]*(Z|[+-]\d\d:?\d\d)")
 _DATE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")
@@ -37,11 +37,13 @@ class Logs:
 
     clocks: how many seconds each node's clock is ahead.
     now: the time of the last scheduler input, which supplies the year for lines that lack one.
+    unread: the nodes on which the reading of Corosync's log has timed out.
     """
 
     def __init__(self, records: Sequence[NodeRecord], clocks: Mapping[str, int], now: int) -> None:
         self._lines: dict[str, list[Line]] = {}
         self._boots: dict[str, list[Boot]] = {}
+        self.unread = {record.node for record in records if LOG in record.unread}
         for node, files in records:
             ahead = clocks.get(node, 0)
             self._lines[node] = [Line(when - ahead, text) for when, text in _parse(

@@ -119,10 +119,11 @@ class LossAnalyzer:
             return Explanation("network", f"the network between {node} and the others was cut",
                                f"{node} lost the other nodes at the same time, and kept running.")
         # If we have the node's log, it would have shown a network cut, so that cause is ruled out.
-        has_log = bool(search("", [node], until=when + 3))
+        has_log = node not in self._logs.unread and bool(search("", [node], until=when + 3))
         causes, hint = ("a kernel panic or a hang", "") if has_log else (
             "a kernel panic, a hang or a network failure",
-            " Its log will show more when it is back.")
+            " Its log could not be read in time." if node in self._logs.unread
+            else " Its log will show more when it is back.")
         if power:
             return Explanation("hang" if has_log else "node-lost", f"{node} was lost with its "
                                "power on", f"{log_end_sentence}The cause was {causes}.{hint}")

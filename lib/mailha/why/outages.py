@@ -29,6 +29,13 @@ REFUSED: a start or a probe failed.
 UNRECORDED: all nodes stopped before a start was recorded.
 """
 
+MISSING = "missing"
+"""The state of a ResourceEvent at a time whose inputs are missing."""
+
+FIRST_START_WINDOW = 120
+"""A history keeps only the last start. It counts as the first one for this many seconds after the
+inputs have ended, or after the cluster has started again."""
+
 
 class ResourceEvent(NamedTuple):
     """A state change of a resource on a node."""
@@ -83,6 +90,11 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
         for when, state, node in events:
             if state == ABSENT:
                 serving.discard(node)
+                continue
+            if state == MISSING:
+                if outage:
+                    yield outage._replace(unrecorded=True)
+                outage = None
                 continue
             if state == UP and (not outage or when > outage.began):
                 if outage:
@@ -144,6 +156,8 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
         names = services(pe_input)      # the last stop of a deleted resource is not recorded
         if before and pe_input.restarted:
             losses += [(pe_input.run_began, node, names) for node in before.states]
+        if pe_input.gap:
+            lost.clear()        # a node may have come back, and have been lost again
         for node, state in pe_input.states.items():
             for name, history in _histories(state):
                 if name in names:
@@ -155,12 +169,24 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
             elif node not in lost:
                 lost.add(node)
                 losses.append((pe_input.when, node, names))
+    for when in _times_without_inputs(series):
+        for resource_events in events.values():
+            resource_events.add(ResourceEvent(when, MISSING, ""))
     for when, node, names in sorted(losses):
         for resource_events in (events[name] for name in names & events.keys()):
             if node in _running_nodes(sorted(event
                                              for event in resource_events if event.when <= when)):
                 resource_events.add(ResourceEvent(when, DOWN, node))
     return {name: sorted(resource_events) for name, resource_events in events.items()}
+
+
+def _times_without_inputs(series: Sequence[SchedulerInput]) -> Iterator[int]:
+    """Yield, for each long gap, the time from which a start may not have been the first one."""
+    for before, now in zip(series, series[1:]):
+        if now.gap:
+            when = FIRST_START_WINDOW + (now.run_began if now.restarted else before.when)
+            if when < now.when:
+                yield when
 
 
 def _running_nodes(events: Iterable[ResourceEvent]) -> set[str]:

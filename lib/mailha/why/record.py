@@ -8,6 +8,7 @@ import json
 import os
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
 from typing import Iterable, Mapping, NamedTuple
@@ -15,6 +16,7 @@ from typing import Iterable, Mapping, NamedTuple
 from mailha.agent.loading import FENCE_AGENTS
 from mailha.cluster import pacemaker
 from mailha.common import errors
+from mailha.node.commands import ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.sync import outdated
 
@@ -31,6 +33,9 @@ CURRENT_CIB, FENCINGS, BOOTS = "now.xml", "fencing.xml", "boots.txt"
 
 OLD_CONFIGURATION = "old-configuration.txt"
 """The name, in a record, of the message that the node runs with an old configuration."""
+
+UNREAD = "unread.txt"
+"""The name, in a record, of the list of files whose command has timed out."""
 
 LOGS = LOG, PACEMAKER_LOG, WITNESS_LOG = "corosync.log", "pacemaker.log", "qdevice.log"
 
@@ -62,7 +67,10 @@ COMMANDS = {
 """The files of a record besides the inputs, and the commands that print them."""
 
 QUERY_TIMEOUT = 3.0
-"""The timeout for one Pacemaker or journal query, in seconds."""
+"""The timeout for one Pacemaker query, in seconds."""
+
+JOURNAL_TIMEOUT = 12.0
+"""The timeout for the journal's queries, which run at the same time. Another node waits 20 s."""
 
 PSTORE_DIRECTORIES = ("/sys/fs/pstore", "/var/lib/systemd/pstore")
 """Where a kernel's panic message is stored after the next boot, and where systemd moves it."""
@@ -75,6 +83,12 @@ class NodeRecord(NamedTuple):
 
     node: str
     files: Mapping[str, bytes]
+
+    @property
+    def unread(self) -> list[str]:
+        """The keys of COMMANDS that have timed out."""
+        listed = self.files.get(UNREAD, b"").split()
+        return [name for name in COMMANDS if name.encode() in listed]
 
     def to_json(self) -> str:
         """Serialize the record for another node."""
@@ -95,13 +109,7 @@ class NodeRecord(NamedTuple):
 def collect(machine: Machine) -> NodeRecord:
     """Return the record of this node. Files that cannot be read are omitted."""
     files = _read_newest_inputs(Path(machine.root + PENGINE_DIRECTORY))
-    for name, command in COMMANDS.items():
-        try:
-            files[name] = pacemaker.run_tool(machine, command, QUERY_TIMEOUT)
-        except errors.MailhaError:
-            continue
-        if name in LOGS:
-            files[name] = relevant_lines(files[name].splitlines())
+    files.update(_run_commands(machine))
     for directory in PSTORE_DIRECTORIES:
         for path in Path(machine.root + directory).rglob("dmesg*"):
             panic = PANIC.search(path.read_bytes())
@@ -115,6 +123,26 @@ def collect(machine: Machine) -> NodeRecord:
     if messages := [record.describe(name) for record in outdated.of_senders(machine)]:
         files[OLD_CONFIGURATION] = "; ".join(messages).encode("utf-8", "replace")
     return NodeRecord(name, files)
+
+
+def _run_commands(machine: Machine) -> dict[str, bytes]:
+    """Return the output of COMMANDS by name, and UNREAD if one has timed out."""
+    queries = {}
+    with ThreadPoolExecutor(len(COMMANDS)) as executor:
+        for name, command in COMMANDS.items():
+            timeout = JOURNAL_TIMEOUT if command[0] == "journalctl" else QUERY_TIMEOUT
+            queries[name] = executor.submit(pacemaker.run_tool, machine, command, timeout)
+    files: dict[str, bytes] = {}
+    for name, query in queries.items():
+        try:
+            output = query.result()
+        except ChildTimedOut:
+            files[UNREAD] = files.get(UNREAD, b"") + f"{name}\n".encode()
+        except errors.MailhaError:
+            continue
+        else:
+            files[name] = relevant_lines(output.splitlines()) if name in LOGS else output
+    return files
 
 
 def _read_newest_inputs(directory: Path) -> dict[str, bytes]:
