@@ -11,7 +11,7 @@ from mailha.check import settings
 from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.kopano import exim_lmtp
+from mailha.products import refused_settings
 
 agent = sys.argv[1]
 cluster = cib.parse(f'''<cib>
@@ -22,7 +22,7 @@ unknown = []
 dangers = settings.collect(Machine(), cluster, [], unknown)
 assert not unknown, unknown
 try:
-    exim_lmtp.require_none(Machine(), [f"{agent}-server.service"])
+    refused_settings.require_none(Machine(), [f"{agent}-server.service"])
     assert not dangers, dangers
 except errors.Failed as error:
     assert error.reason == ": ".join(dangers[0][:2])

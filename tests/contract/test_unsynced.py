@@ -17,13 +17,13 @@ sys.path.insert(0, "/usr/lib/ocf/lib")
 from mailha.check import settings
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products import unsynced
+from mailha.products import refused_settings
 
 unknown = []
 dangers = settings.collect(Machine(), None, [], unknown)
 assert not unknown, unknown
 try:
-    unsynced.require_none(Machine(), sys.argv[1:])
+    refused_settings.require_none(Machine(), sys.argv[1:])
     assert not dangers, dangers
 except errors.Failed as error:
     assert error.reason == ": ".join(dangers[0][:2])

@@ -12,8 +12,7 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
-from mailha.products import unsynced
-from mailha.products.kopano import exim_lmtp
+from mailha.products import refused_settings
 from mailha.products.mariadb.data_directory import WRONG_DIRECTORY
 from mailha.products.product import Product
 from mailha.services import contents
@@ -33,12 +32,9 @@ def collect(machine: Machine, cib: Cib | None, products: Iterable[Product],
                         for setting, damage, remedy in product.dangers(machine, cib)]
     resources = all_resources(cib) if cib else []
     files = [resource.value("imapd_conf") for resource in resources]
-    programs = _programs(machine, resources) if cib else []
-    for row in unsynced.used_by(programs) if cib else unsynced.TABLE:
+    for row in refused_settings.used_by(_programs(machine, resources) if cib else None):
         with errors.recorded_in(unknown):
-            dangers += map(list, unsynced.find(machine, row, list(filter(None, files))))
-    with errors.recorded_in(unknown):
-        dangers += map(list, exim_lmtp.dangers(machine, programs))
+            dangers += map(list, refused_settings.find(machine, row, list(filter(None, files))))
     return dangers
 
 

@@ -11,6 +11,6 @@ mail_store  how a restore repairs and opens the folders of a running server
 start_needs  what a server needs only at its start; config_tests has the servers' own tests
 programs  the table of programs that need only configuration changes
 dumps/    how each database is dumped and loaded; database_servers finds the server that is meant
-unsynced  the settings with which a program acknowledges mail before it is on the disk
+refused_settings  the settings with which a failover loses mail or bounces it
 single_daemon  the agent that mailha.validation builds for a daemon of another author
 """

@@ -15,9 +15,8 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
-from mailha.products import unsynced
+from mailha.products import refused_settings
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, without_included
-from mailha.products.kopano import exim_lmtp
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -146,9 +145,7 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         or bool(title) and not server and not is_docker, with_docker=is_docker,
         of_server=server.prepares if server else ())
     if strict:
-        unit_names = [unit.name for unit in site.units]
-        unsynced.require_none(machine, unit_names)
-        exim_lmtp.require_none(machine, unit_names)
+        refused_settings.require_none(machine, [unit.name for unit in site.units])
     if only_inventory:
         return SiteSurvey(site)
     names = {*site.related, *_unit_files(machine, chosen)}

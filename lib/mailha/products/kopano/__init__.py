@@ -14,7 +14,6 @@ cfg, options   the parser for the .cfg files, and the options that each release 
 files          pid files, sockets, /run/kopano and the attachment directories
 attachments    whether the database selects files, with attachment_storage = auto
 counters       the counters in its database, which a restore raises
-exim_lmtp      refuses an Exim that would bounce mail when the database fails
 installed      the installed version
 logs           the log message that explains why a service exited
 product        the Kopano-specific parts of the mailha commands

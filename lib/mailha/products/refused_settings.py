@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find the settings with which a program acknowledges mail before it is on the disk.
+"""Find the settings with which a failover loses mail or bounces it.
 
-Fencing cuts the power, so a failover would lose that mail. `mailha setup` refuses these settings,
-and `mailha check` reports them. MariaDB's are in mailha.products.mariadb.durability, and Postfix
-has none.
+`mailha setup` refuses these settings, and `mailha check` reports them. With most of them, a program
+acknowledges mail before it is on the disk, and fencing cuts the power. MariaDB's are in
+mailha.products.mariadb.durability, and Postfix has none.
 """
 
 from __future__ import annotations
@@ -67,16 +67,39 @@ def _cyrus(machine: Machine, files: Sequence[str]) -> Iterator[Danger]:
                 yield Danger(setting, POWER_CUT_DAMAGE, f"{remedy}, and restart Cyrus")
 
 
-def _exim(machine: Machine, files: Sequence[str]) -> Iterator[Danger]:
+def _ask_exim(machine: Machine, subject: str, accept: Sequence[int] = (0,)) -> str:
+    """Return the output of `exim -bP`; "" without Exim."""
     for program in ("exim4", "exim"):
         with contextlib.suppress(ChildMissing):
-            # Most builds lack this option, and exit with 1.
-            command = [program, "-bP", "disable_fsync"]
-            output = machine.children.run(command, timeout=TIMEOUT, accept=(0, 1)).stdout
-            if output.strip() == b"disable_fsync":
-                remedy = "remove it from Exim's configuration, and reload Exim"
-                yield Danger("disable_fsync", POWER_CUT_DAMAGE, remedy)
-            return
+            result = machine.children.run([program, "-bP", subject], timeout=TIMEOUT, accept=accept)
+            return os.fsdecode(result.stdout).strip()
+    return ""
+
+
+def _exim(machine: Machine, files: Sequence[str]) -> Iterator[Danger]:
+    # Most builds lack this option, and exit with 1.
+    if _ask_exim(machine, "disable_fsync", accept=(0, 1)) == "disable_fsync":
+        remedy = "remove it from Exim's configuration, and reload Exim"
+        yield Danger("disable_fsync", POWER_CUT_DAMAGE, remedy)
+
+
+def _exim_to_kopano(machine: Machine, files: Sequence[str]) -> Iterator[Danger]:
+    """Yield Exim's LMTP transports.
+
+    When its database has just failed, kopano-dagent replies that an existing user is unknown.
+    Postfix gets a filter for that reply. Exim has no such setting, and bounces the message.
+    """
+    damage = "mail for existing users bounces when Kopano's database fails"
+    remedy = (
+        "replace it with a transport that has 'driver = pipe', runs kopano-dagent, and has "
+        "'temp_errors = 75:73:70'; then reload Exim"
+    )
+    transport = ""
+    for line in _ask_exim(machine, "transports").splitlines():
+        if heading := re.fullmatch(r"(\S+) transport:", line):
+            transport = heading[1]
+        elif line.lower() in ("driver = lmtp", "protocol = lmtp"):
+            yield Danger(f"the LMTP transport {transport}", damage, remedy)
 
 
 def _postgresql(machine: Machine, files: Sequence[str]) -> Iterator[Danger]:
@@ -117,32 +140,37 @@ def _postgresql_server(machine: Machine, lock: str, port: str) -> Iterator[Dange
         yield Danger(setting, POWER_CUT_DAMAGE, remedy(f"ALTER {owner} RESET synchronous_commit"))
 
 
-class SyncSwitches(NamedTuple):
-    """A program whose synchronous writes can be switched off.
+class RefusedSettings(NamedTuple):
+    """A program that has such settings.
 
-    pattern: matches the names of its units and resource agents.
+    pattern: matches the names of the units and resource agents with which the row applies.
     find: yields its dangerous settings. It also gets the `files` of find().
+    is_always_wrong: the row also applies if the site's programs are unknown.
     """
 
     name: str
     pattern: str
     find: Callable[[Machine, Sequence[str]], Iterator[Danger]]
+    is_always_wrong: bool = True
 
 
 TABLE = (
-    SyncSwitches("Dovecot", "dovecot", _dovecot),
-    SyncSwitches("Cyrus", "cyrus|bluemind", _cyrus),
-    SyncSwitches("Exim", "exim", _exim),
-    SyncSwitches("PostgreSQL", "postgres|pgsql|bluemind", _postgresql),
+    RefusedSettings("Dovecot", "dovecot", _dovecot),
+    RefusedSettings("Cyrus", "cyrus|bluemind", _cyrus),
+    RefusedSettings("Exim", "exim", _exim),
+    RefusedSettings("Exim", "kopano", _exim_to_kopano, is_always_wrong=False),
+    RefusedSettings("PostgreSQL", "postgres|pgsql|bluemind", _postgresql),
 )
 
 
-def used_by(names: Collection[str]) -> list[SyncSwitches]:
-    """Return the rows for the programs that these units or resource agents run."""
+def used_by(names: Collection[str] | None) -> list[RefusedSettings]:
+    """Return the rows for these units or resource agents. names: None if they are unknown."""
+    if names is None:
+        return [row for row in TABLE if row.is_always_wrong]
     return [row for row in TABLE if re.search(row.pattern, " ".join(names))]
 
 
-def find(machine: Machine, row: SyncSwitches, files: Sequence[str] = ()) -> list[Danger]:
+def find(machine: Machine, row: RefusedSettings, files: Sequence[str] = ()) -> list[Danger]:
     """Return the dangerous settings of one program. Raises errors.MailhaError.
 
     files: the imapd.conf of further instances of Cyrus.
