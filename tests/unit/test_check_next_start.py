@@ -170,6 +170,7 @@ def test_each_agent_is_asked_on_the_node_of_its_mail_server(monkeypatch):
         "'here-site-mounts'": "here-site-mounts refuses",
         "Cyrus": "here-cyrus refuses",
     }
+    assert all(problem.reason == f"{problem.resource} refuses" for problem in problems)
 
 
 def test_stopped_service_and_service_outside_the_cluster_are_not_tested():

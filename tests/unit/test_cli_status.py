@@ -15,6 +15,7 @@ from fake_machine import FakeUnit
 from test_cli_check import REFUSED, answer_for_bob, fill, node, proof_result, probed  # noqa: F401
 
 from mailha.alerts import delivery, records, states
+from mailha.check import next_start
 from mailha.cluster import pacemaker, probes
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
@@ -125,6 +126,19 @@ def test_only_what_was_seen_is_marked_ok(pair):
 def test_mail_line_is_not_ok_while_the_mail_server_is_degraded(pair):
     pair.show(degraded=True)
     assert "WARN Mail " in pair.status().out
+
+
+def test_refusal_that_the_monitor_and_check_both_see_is_one_finding(pair, monkeypatch):
+    def remedies(command):
+        findings = json.loads(call(pair.machine, command, "--json").out)["findings"]
+        return [finding["remedy"] for finding in findings if finding["check"] == "cannot-start"]
+
+    pair.show(degraded="the next start will be refused: no such path")
+    assert len(remedies("status")) == 1
+    problem = next_start.StartProblem("Cyrus", "no such path", "correct imapd.conf", True, "imapd")
+    monkeypatch.setattr(next_start, "collect", lambda *_: [problem])
+    pair.minutes(11)
+    assert remedies("status") == remedies("check") == ["correct imapd.conf"]
 
 
 WITHOUT = "running without nginx: host not found in upstream"

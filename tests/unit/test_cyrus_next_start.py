@@ -36,7 +36,7 @@ def checked(node):
     facts = settings.collect(node.machine, cluster, [PRODUCT], [])
     problems = next_start.collect(node.machine, cluster, [])
     return [*settings.find_problems(with_fact("dangers", {"alice": facts})),
-            *next_start.find_problems(cluster, {"alice": problems})]
+            *next_start.find_problems(with_fact("next_start", {"alice": problems}, cluster))]
 
 
 @pytest.mark.parametrize("active", [True, False])

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 import ssl
 import time
-from typing import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Iterable, Iterator
 
 from mailha.common.errors import join_names
 from mailha.findings import catalog
@@ -15,6 +15,9 @@ from mailha.flow.result import WARN_BEFORE_EXPIRY, PresentedCertificate
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS
 from mailha.products.postfix.settings import MAIN_CF
+
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
 
 OPENSSL_TIMEOUT = 2.0
 """Timeout for openssl, in seconds. It normally needs a few milliseconds."""
@@ -46,11 +49,10 @@ def collect(machine: Machine, files: Iterable[str]) -> dict[str, float]:
     return expiries
 
 
-def find_problems(certificates: Mapping[str, Mapping[str, float]], now: float) -> Iterator[Finding]:
-    """Yield the certificates that have expired, expire soon, or differ between the nodes.
-
-    certificates: the result of collect(), by node.
-    """
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the certificates that have expired, expire soon, or differ between the nodes."""
+    certificates = {node: facts.certificates for node, facts in situation.facts.items()}
+    now = max(facts.time for facts in situation.facts.values())
     differing = [path for path in sorted({path for expiries in certificates.values()
                                           for path in expiries})
                  if len({expiries[path]

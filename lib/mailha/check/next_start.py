@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import os
 from dataclasses import dataclass
-from typing import Callable, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Callable, Collection, Iterable, Iterator, NamedTuple
 
 from mailha.agent import loading
 from mailha.agent.declaration import Agent
@@ -28,18 +28,37 @@ from mailha.services import contents, records, updating
 from mailha.site import service
 from mailha.site.model import SYNC
 
+if TYPE_CHECKING:
+    from mailha.check.cluster import Situation
+
 TIMEOUT = 8.0
 """The limit for all tests together, in seconds. The other node waits for these facts."""
 
 
 @dataclass
 class StartProblem:
-    """Why a service could not start again or, if not is_certain, why that is unknown."""
+    """Why a service could not start again or, if not is_certain, why that is unknown.
+
+    resource: the resource whose agent would refuse the start, or "".
+    """
 
     title: str
     reason: str
     remedy: str = ""
     is_certain: bool = False
+    resource: str = ""
+
+
+class _Test(NamedTuple):
+    """One question about the next start.
+
+    run: gets a timeout, and raises the same errors as config_tests.run().
+    resource: the resource whose agent answers, or "".
+    """
+
+    title: str
+    run: Callable[[float], None]
+    resource: str = ""
 
 
 def collect(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> list[StartProblem]:
@@ -49,17 +68,19 @@ def collect(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> list[St
         return [StartProblem("the mail service", "the package manager is running")]
     problems: dict[str, StartProblem] = {}
     deadline = machine.clock.monotonic() + TIMEOUT
-    for title, test in tests:
+    refusing: dict[str, str] = {}
+    for title, test, resource in tests:
         try:
             test(max(0.2, round(deadline - machine.clock.monotonic(), 1)))
         except errors.NotAllowedHere as error:  # the service's own test is last, and names the line
-            problems[title] = StartProblem(title, error.reason, error.remedy, is_certain=True)
+            resource = refusing.setdefault(title, resource)
+            problems[title] = StartProblem(title, error.reason, error.remedy, True, resource)
         except (errors.Failed, errors.NotRoot) as error:
             problems.setdefault(title, StartProblem(title, error.reason))
     return list(problems.values())
 
 
-def _validations(machine: Machine, cib: Cib) -> Iterator[tuple[str, Callable[[float], None]]]:
+def _validations(machine: Machine, cib: Cib) -> Iterator[_Test]:
     """Yield the validation of each of mailha's resources that runs here."""
     with_mail_server: set[str] = set()
     for mail in service.find_all(cib):
@@ -72,7 +93,7 @@ def _validations(machine: Machine, cib: Cib) -> Iterator[tuple[str, Callable[[fl
         if is_here and resource.type != "fencing-guard":
             agent = loading.declaration(resource.type)
             title = product.name if product and product.type == resource.agent else f"'{name}'"
-            yield title, functools.partial(_validate, machine, agent, resource)
+            yield _Test(title, functools.partial(_validate, machine, agent, resource), name)
 
 
 def _validate(machine: Machine, agent: Agent, resource: Resource, timeout: float) -> None:
@@ -102,9 +123,7 @@ def _test_program(machine: Machine, unit: Unit, timeout: float) -> None:
         )
 
 
-def _config_tests(
-    machine: Machine, cib: Cib, managed_units: Iterable[str]
-) -> Iterator[tuple[str, Callable[[float], None]]]:
+def _config_tests(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> Iterator[_Test]:
     names = set(managed_units)
     for resource in all_resources(cib):
         if resource.agent == contents.MOUNTS_AGENT and machine.files.exists(contents.FILE):
@@ -116,30 +135,40 @@ def _config_tests(
         if unit.name != name or unit.active != "active" or unit.is_wrapper:
             continue
         test = config_tests.find(machine, unit)
-        yield test.title if test else name, functools.partial(_test_program, machine, unit)
+        yield _Test(test.title if test else name, functools.partial(_test_program, machine, unit))
         if test:
             tests.append((test, unit))
     for test, unit in sorted(tests, key=lambda pair: config_tests.TESTS.index(pair[0])):
         if test.program in start_needs.READERS:
-            yield test.title, functools.partial(_test_needs, machine, test.program, unit)
-        yield test.title, functools.partial(config_tests.run, machine, test, unit)
+            yield _Test(test.title, functools.partial(_test_needs, machine, test.program, unit))
+        yield _Test(test.title, functools.partial(config_tests.run, machine, test, unit))
 
 
 def _is_service(name: str) -> bool:
     return name.endswith(".service") and not name.endswith("@.service")
 
 
-def find_problems(cib: Cib, problems: Mapping[str, list[StartProblem]]) -> Iterator[Finding]:
-    """Yield a finding for each problem. problems: the result of collect(), by node."""
-    is_copied = any(resource.agent == SYNC for resource in all_resources(cib))
-    for node, node_problems in problems.items():
-        for problem in node_problems:
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding for each problem, unless the mail is starting or stopping."""
+    if situation.service and situation.service.is_changing(situation.status):
+        return
+    is_copied = any(resource.agent == SYNC for resource in all_resources(situation.cib))
+    for node, facts in situation.facts.items():
+        for problem in facts.next_start:
             if problem.is_certain:
                 kind = catalog.CANNOT_START if is_copied else catalog.CANNOT_START_ON_NODE
                 found = f"{problem.title} could not start again: {problem.reason}"
                 why = "It is still running, but would not start on any node with these files."
-                yield Finding(kind, WARNING, found, why, problem.remedy, node)
+                yield Finding(kind, WARNING, found, why, problem.remedy, node, problem.resource)
             else:
                 found = f"it is unknown whether {problem.title} could start again: {problem.reason}"
                 why = "An error in its configuration would show only at the next start."
                 yield Finding(catalog.START_UNKNOWN, NOTE, found, why, "mailha check", node)
+
+
+def without_repeats(findings: Collection[Finding]) -> list[Finding]:
+    """Omit a monitor's report of a refusal that find_problems() reports, with the agent's remedy."""
+    refusals = [finding for finding in findings if finding.check == catalog.CANNOT_START.name]
+    explained = {finding.resource for finding in refusals if finding.node and finding.resource}
+    repeats = [finding for finding in refusals if finding.resource in explained and not finding.node]
+    return [finding for finding in findings if finding not in repeats]

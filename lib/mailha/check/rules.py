@@ -11,7 +11,7 @@ rules run when all nodes have answered, and may read any fact.
 from __future__ import annotations
 
 import enum
-from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
+from typing import Callable, Iterable, NamedTuple, Sequence
 
 import mailha
 from mailha.check import (
@@ -157,18 +157,6 @@ def _system(here: Inspection) -> object:
     return system.collect(here.machine, list(floating_addresses(here.cib)))
 
 
-def _find_certificate_problems(situation: Situation) -> Iterator[Finding]:
-    by_node = {node: facts.certificates for node, facts in situation.facts.items()}
-    now = max(facts.time for facts in situation.facts.values())
-    return certificates.find_problems(by_node, now)
-
-
-def _find_start_problems(situation: Situation) -> Iterator[Finding]:
-    if not (situation.service and situation.service.is_changing(situation.status)):
-        by_node = {node: facts.next_start for node, facts in situation.facts.items()}
-        yield from next_start.find_problems(situation.cib, by_node)
-
-
 TABLE = (
     # The state of the cluster, which changes from minute to minute
     Rule("has_timer", _exists(TIMER_LINK), scope=Scope.STATUS),
@@ -195,7 +183,7 @@ TABLE = (
     Rule("groups", collecting.groups, nodes.find_differing_groups, Scope.ALWAYS),
     Rule("files", collecting.file_digests, nodes.find_differing_files, Scope.ALWAYS),
     Rule("passwords", collecting.passwords, nodes.find_local_passwords, Scope.ALWAYS),
-    Rule("certificates", _certificates, _find_certificate_problems, Scope.ALWAYS),
+    Rule("certificates", _certificates, certificates.find_problems, Scope.ALWAYS),
     Rule(
         "block_lists",
         _of_machine(find_lists_rejecting_all),
@@ -216,7 +204,7 @@ TABLE = (
     Rule("waiting", _of_machine(local_mail.collect), local_mail.find_problems, Scope.MACHINE),
     Rule(find_problems=nodes.find_wrong_clocks),
     Rule("dangers", _dangers, settings.find_problems, Scope.MACHINE),
-    Rule("next_start", _next_start, _find_start_problems),
+    Rule("next_start", _next_start, next_start.find_problems),
     Rule(find_problems=space.find_local_problems),
     # The timer
     Rule(

@@ -8,8 +8,8 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 
-from mailha.check import (addresses, cluster, config_sync, flow, nodes, power, rules, standby_files,
-                          watchdog)
+from mailha.check import (addresses, cluster, config_sync, flow, next_start, nodes, power, rules,
+                          standby_files, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.node import Facts, parse
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
@@ -260,7 +260,7 @@ def _apply_rules(situation: Situation, report: SafetyReport) -> None:
     report.unknown = [*situation.facts[situation.here].unknown, *report.unknown,
                       *(f"on {node}: {reason}" for node in report.compared
                         for reason in situation.facts[node].unknown)]
-    findings = rules.apply(situation, rules.TABLE)
+    findings = next_start.without_repeats(rules.apply(situation, rules.TABLE))
     report.findings = nodes.without_newer_accounts(findings, situation.facts)
     report.has_mail, probed = situation.service is not None, flow.last_probe(situation)
     if probed:

@@ -12,7 +12,7 @@ import os
 from typing import NamedTuple
 
 from mailha.alerts import notices
-from mailha.check import disks, flow, safety, services, space, watch_settings
+from mailha.check import disks, flow, next_start, safety, services, space, watch_settings
 from mailha.check.cluster import Situation
 from mailha.common import errors
 from mailha.findings import catalog
@@ -169,7 +169,8 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
         *backups.findings(last_backup), *of_spare,
         *served.findings(schedule.read(situation.cib), history.last_skipped_run(machine), now)])
         if finding.check not in settings.ignored]
-    findings = sorted(topics.without_consequences(findings), key=topics.order)
+    findings = next_start.without_repeats(topics.without_consequences(findings))
+    findings.sort(key=topics.order)
     result = StatusReport(
         situation.here, now, findings=findings,
         unknown=[*facts.unknown, *(compared.unknown if compared else ())],
