@@ -163,7 +163,8 @@ def test_database_log_on_the_own_disk_is_in_doubt(bluemind_site):
     site, node = bluemind_site, bluemind_site.roles()[0]
     move_away = "mv pg_wal /var/lib/pg-wal; ln -s /var/lib/pg-wal pg_wal"
     sh(site.lab, node, WHILE_POSTGRESQL_IS_STOPPED.format(move_away))
-    assert_takeover_in_doubt(site, "site-data", "writes to /var/lib/pg-wal/")
+    assert_takeover_in_doubt(site, "linked-data", "pg_wal is a link to /var/lib/pg-wal")
+    assert "[site-data]" not in words(task(site.lab, node, "check"))
     move_back = "rm pg_wal; mv /var/lib/pg-wal pg_wal"
     sh(site.lab, node, WHILE_POSTGRESQL_IS_STOPPED.format(move_back))
     wait_for_green_status(site)

@@ -11,8 +11,9 @@ from cli_machine import configuration
 from fake_pair import serving_pair
 from storage_tree import StorageTree
 
-from mailha.check import linked_data
+from mailha.check import companions, linked_data
 from mailha.cluster import cib
+from mailha.node import data_links
 from mailha.services import contents
 
 DATA = "/var/lib/postgresql"
@@ -23,7 +24,7 @@ USER = 54321
 @pytest.fixture
 def tree(tmp_path, monkeypatch):
     """A node with a mail disk and a bind mount. Whoever runs the test stands for root."""
-    monkeypatch.setattr(linked_data, "FIRST_USER", os.getuid() + 1)
+    monkeypatch.setattr(data_links, "FIRST_USER", os.getuid() + 1)
     tree = StorageTree(tmp_path)
     tree.mount("/disk", "ext4", "/dev/sdb", device="8:16")
     tree.mount(DATA, "ext4", "/dev/sdb", device="8:16", root="/postgresql")
@@ -117,7 +118,7 @@ def test_link_that_a_user_controls_is_ignored(tree, monkeypatch, text, of_user):
 
 
 def test_mailboxes_do_not_use_up_the_search(tree, monkeypatch):
-    monkeypatch.setattr(linked_data, "MAX_DIRECTORIES", 10)
+    monkeypatch.setattr(data_links, "MAX_DIRECTORIES", 10)
     for number in range(30):
         tree.directory(f"/disk/mail/user{number}/cur")
     tree.link("/disk/postgresql/15/main/pg_wal", "/ssd")
@@ -136,6 +137,12 @@ def test_site_is_searched_and_may_keep_a_directory_on_the_machine(tree):
     assert collect(tree, ["/disk"]) == {WAL: "/ssd"}
     tree.write(contents.FILE, site._replace(machine=["/ssd"]).to_json())
     assert not collect(tree, ["/disk"])
+
+
+def test_target_that_each_node_may_have_is_not_reported(tree):
+    tree.link(WAL, "/ssd")
+    tree.write(companions.ONE_NODE_FILE, "/ssd\n")
+    assert not collect(tree)
 
 
 def test_status_warns_and_switchover_refuses():

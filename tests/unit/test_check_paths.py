@@ -10,6 +10,7 @@ from dataclasses import replace
 
 import pytest
 from fake_machine import FakeMachine
+from test_check import MAIL, primitive, situation, status
 from test_site_inventory import Server
 
 from mailha.check import standby
@@ -19,11 +20,12 @@ from mailha.check.node import Facts, parse
 from mailha.check.site import SiteFacts
 from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
-from mailha.services import contents
+from mailha.services import contents, records
 from mailha.services.contents import Contents, SiteUnit
 from mailha.site import packages
 from mailha.steps import new_paths
 from mailha.sync import peers
+from mailha.sync.settings import SyncSettings
 
 SITE = Contents(
     units=[SiteUnit("filter.service", "services")],
@@ -58,9 +60,23 @@ def facts_of(server, **site):
 
 
 def reported(alice, bob, **site):
-    findings = list(standby._paths(facts_of(alice, **site), facts_of(bob), "bob"))
+    findings = list(standby._paths(facts_of(alice, **site), facts_of(bob), "bob", ""))
     assert bool(findings) == (readiness(findings, "bob").verdict is Takeover.DOUBTFUL)
     return [finding.found for finding in findings]
+
+
+def of_pair(alice, bob):
+    """Return the findings in a pair of setup whose active node is alice."""
+    state = situation(MAIL + primitive("config", "ocf:mailha:config-sync"))
+    state.status = status(active="alice")
+    alice.put(records.path_of(SITE.resource(contents.SERVICES)))
+    for name, server, listed in ("alice", alice, ["redis"]), ("bob", bob, []):
+        server.put(contents.FILE, SITE.to_json())
+        found = needs.NeedsFacts()
+        needs.add_site(server.machine, state.cib, found)
+        site = SiteFacts(installed={"redis": "1"}, listed=listed)
+        state.facts[name] = Facts(name, 0, site=site, needs=found)
+    return list(standby.find_problems(state))
 
 
 def configure(nodes, text, file=CONF):
@@ -69,17 +85,20 @@ def configure(nodes, text, file=CONF):
 
 
 @pytest.mark.parametrize("name", ["/root/users", "/etc/redis/users"])
-def test_named_file_with_another_content_is_reported_until_it_is_in_etc(nodes, name):
+@pytest.mark.parametrize("parameter", ["include", "exclude"])
+def test_named_file_with_another_content_is_reported_until_the_remedy(nodes, name, parameter):
     configure(nodes, f"maps = {name}")
     for server in nodes:
         server.put("/root/users", "anna")
         os.symlink("/root/users", server.machine.root + "/etc/redis/users")
     assert not reported(*nodes)
     nodes[0].put("/root/users", "anna dora")
-    assert reported(*nodes) == [f"bob has another version of /root/users, which {CONF} names"]
-    configure(nodes, "anna dora", "/etc/users")
-    configure(nodes, "maps = /etc/users")
-    assert not reported(*nodes)
+    [finding] = of_pair(*nodes)
+    assert finding.found == f"bob has another version of /root/users, which {CONF} names"
+    assert f"add it to '{parameter}' of config" in finding.remedy
+    settings = SyncSettings("config", "alice", 1, profile="site", **{parameter: ["/root/users"]})
+    settings.write(nodes[0].machine)
+    assert not of_pair(*nodes)
 
 
 @pytest.mark.parametrize(
@@ -173,11 +192,11 @@ def test_paths_are_not_compared_twice_or_between_releases(nodes):
     assert not reported(alice, bob, directories=["/var/lib/app"])
     assert not reported(alice, bob, installed={"redis": "2"})
     earlier = replace(facts_of(bob), needs=needs.NeedsFacts())
-    assert not list(standby._paths(facts_of(alice), earlier, "bob"))
+    assert not list(standby._paths(facts_of(alice), earlier, "bob", ""))
 
 
 def levels(alice, bob):
-    findings = list(standby._paths(facts_of(alice), facts_of(bob), "bob"))
+    findings = list(standby._paths(facts_of(alice), facts_of(bob), "bob", ""))
     return [finding.level for finding in findings], bool(readiness(findings, "bob").switchover)
 
 

@@ -12,7 +12,7 @@ import cli_machine
 import pytest
 from cyrus_node import IMAPD_CONF, CyrusNode
 
-from mailha.node import paths
+from mailha.node import data_links, paths
 from mailha.node.commands import ChildResult
 
 
@@ -60,6 +60,30 @@ def test_unsuitable_path_shows_its_reason_with_exit_code_1(node: CyrusNode) -> N
     assert "it must be on a block device" in below
     assert result.err == ("mailha: 1 of 5 paths are unfit for Cyrus on this node: "
                           "/var/spool/cyrus/mail\n")
+
+
+def test_directory_with_a_link_to_the_system_disk_is_unfit_until_the_remedy(
+        node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(data_links, "FIRST_USER", os.getuid() + 1)
+    link = "/var/spool/cyrus/mail/domain"
+    node.put("/srv/big/1.", "a message")
+    node.link(link, "/srv/big")
+    code, report = document(node)
+    [unfit] = [entry for entry in report["paths"] if not entry["fit"]]
+    assert (code, unfit["path"]) == (1, "/var/spool/cyrus/mail")
+    assert unfit["reason"] == f"'{link}' is a link to '/srv/big', on this node's own disk"
+    assert "replace the link with its target" in unfit["remedy"]
+    assert storage(node, "--no-require-mount").code == 0
+    (node.root / link[1:]).unlink()
+    (node.root / "srv/big").rename(node.root / link[1:])
+    assert storage(node).code == 0
+
+
+def test_link_to_a_separate_disk_is_fit(node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(data_links, "FIRST_USER", os.getuid() + 1)
+    node.mount("/srv/big", source=node.disk("sdx"))
+    node.link("/var/spool/cyrus/mail/domain", "/srv/big")
+    assert storage(node).code == 0
 
 
 def test_json_output_has_the_same_facts(node: CyrusNode) -> None:

@@ -18,6 +18,8 @@ from test_check import CYRUS, GUARD, IP, disk, group, primitive, situation, stat
 from test_site_inventory import Server
 
 from mailha.check import companions, rules, standby_files, used_files, writing
+from mailha.check.needs.facts import NeedsFacts
+from mailha.check.needs.paths import PathFacts
 from mailha.check.node import parse
 from mailha.findings.readiness import readiness
 from mailha.node import open_files
@@ -205,17 +207,46 @@ def test_compiled_table_is_compared_by_its_source(pair):
     assert "lacks /etc/aliases.db" in pair.texts()[0]
 
 
-@pytest.mark.parametrize("setting", ["include", "exclude", "one-node", "site"])
-def test_file_that_is_copied_or_local_on_purpose_is_not_reported(pair, setting):
+@pytest.mark.parametrize("profile", ["", "site"])
+@pytest.mark.parametrize("parameter", ["include", "exclude"])
+def test_remedy_with_config_sync_is_one_of_its_parameters(pair, profile, parameter):
+    if profile:
+        pair.bob.put(contents.FILE, Contents().to_json())
     pair.bob.start("postfix", reads=["/srv/conf/users"], writes=["/srv/conf/state"])
-    assert len(pair.texts()) == 2
-    if setting == "one-node":
-        pair.bob.put(companions.ONE_NODE_FILE, "/srv/conf\n")
-    elif setting == "site":
-        pair.bob.put(contents.FILE, Contents(machine=["/srv/conf"]).to_json())
-    else:
-        SyncSettings("config", "bob", 1, **{setting: ["/srv/conf/"]}).write(pair.bob.machine)
+    written, read = pair.findings()
+    assert f"add it to '{parameter}' of config" in read.remedy
+    assert "add it to 'exclude' of config" in written.remedy
+    settings = SyncSettings("config", "bob", 1, profile=profile, **{parameter: ["/srv/conf/"]})
+    settings.write(pair.bob.machine)
     assert not pair.texts()
+
+
+def test_remedy_without_config_sync_is_a_copy_or_a_line_in_the_list(pair):
+    pair.resources = group(GUARD, disk("lib"), CYRUS, POSTFIX, IP)
+    pair.bob.start("postfix", reads=["/srv/users", "/srv/key"], writes=["/srv/state"])
+    written, read = pair.findings()
+    assert read.remedy.startswith("copy it from bob; ")
+    assert all(companions.ONE_NODE_FILE in finding.remedy for finding in (written, read))
+    pair.alice.put("/srv/users", "content")
+    pair.bob.put(companions.ONE_NODE_FILE, "/srv/key\n/srv/state\n")
+    assert not pair.texts()
+
+
+def test_directory_that_setup_has_left_on_the_machine_is_not_reported(pair):
+    pair.bob.start("postfix", reads=["/srv/conf/users"], writes=["/srv/conf/state"])
+    pair.bob.put(contents.FILE, Contents(machine=["/srv/conf"]).to_json())
+    assert not pair.texts()
+
+
+def test_file_that_another_rule_reports_is_no_second_finding(pair):
+    pair.bob.start("postfix", reads=["/srv/users"], writes=["/ssd/wal/0001"])
+    facts = rules.collect(pair.bob.machine, pair.cib, "bob", ROWS)
+    facts.linked_data = {"/var/lib/cyrus/pg_wal": "/ssd/wal"}
+    facts.needs = NeedsFacts(paths=PathFacts(digests={"/srv/users": "1"}))
+    state = situation(MAIL, bob=facts)
+    state.replies = [standby_files.Reply({"/srv/users": "2"}, node="alice", active="bob")]
+    rows = [rule for rule in rules.TABLE if rule.key in ("used", "linked_data")]
+    assert [finding.check for finding in rules.apply(state, rows)] == ["linked-data"]
 
 
 @pytest.mark.parametrize(

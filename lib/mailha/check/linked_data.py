@@ -1,180 +1,57 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Report links on the mail disk that lead to data on the node's own disk, such as pg_wal.
 
-The other node lacks those data. The search needs no list of products: it looks at the first levels
-of everything that the cluster has mounted.
-
-The rule is silent about links to the system's files, to logs, caches and memory, to a file server,
-to what config-sync copies, and to nothing. It is also silent about a link that a user has made or
-can redirect, because no user may block a switchover.
+The other node lacks those data. mailha.node.data_links searches all that the cluster has mounted,
+and says which links are ordinary. The rule is also silent about what config-sync copies, and about
+what the administrator has left to one node.
 """
 
 from __future__ import annotations
 
-import heapq
-import itertools
 import json
 import os
-import stat
-from contextlib import suppress
-from typing import TYPE_CHECKING, Iterator, NamedTuple
+from typing import TYPE_CHECKING, Iterator
 
+from mailha.check.settled_paths import SettledPaths
 from mailha.cluster import disks
 from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
-from mailha.node import mounts, paths
+from mailha.node import data_links, mounts, paths
 from mailha.node.machine import Machine
-from mailha.node.mounts import MountTable
 from mailha.services import contents
 from mailha.site.places import is_within
 
 if TYPE_CHECKING:
     from mailha.check.cluster import Situation
 
-MAX_DEPTH = 5
-"""A tablespace is at this depth on a disk with postgresql/15/main/pg_tblspc."""
-
-MAX_DIRECTORIES, MAX_NAMES, MAX_NAMES_IN_DIRECTORY = 1000, 100_000, 2000
 MAX_LINKS = 5
 TIMEOUT = 10.0
-
-FIRST_USER = 1000
-"""A lower uid is root or a service."""
-
-_NO_DATA = ("/etc", "/usr", "/bin", "/sbin", "/lib", "/lib64", "/snap", "/run", "/tmp", "/var/tmp",
-            "/var/log", "/var/cache")  # fmt: skip
-
-
-class _Directory(NamedTuple):
-    """A directory that is yet to be read. The widest share comes first.
-
-    crowd: the inverse of its share. A directory divides its share among its subdirectories, so
-        thousands of mailboxes do not use up the search before it has reached a database.
-    owner: the uid of its mount point, which is trusted below it.
-    """
-
-    crowd: int
-    depth: int
-    path: str
-    identity: tuple[int, int]
-    owner: int
 
 
 def collect(machine: Machine, cib: Cib) -> dict[str, str]:
     """Return some of these links, each with its target. Raises errors.Failed."""
-    site = contents.read(machine) if machine.files.exists(contents.FILE) else contents.Contents()
-    named = [*site.mounts, *(disk.value("directory") for disk in disks.filesystems(cib))]
+    named = [*contents.directories(machine)]
+    named += [disk.value("directory") for disk in disks.filesystems(cib)]
     locations = paths.locate_each(machine, list(filter(os.path.isabs, named)), TIMEOUT)
     table = mounts.mounts(machine)
-    mounted = {}
+    mounted = []
     for path, mount in locations.values():
         is_system_disk = mount.device == table.find("/").device
         if mount.mount_point == path and mounts.is_local(mount) and not is_system_disk:
-            mounted[path] = mount.device
-    kept = [*_NO_DATA, *site.machine, *site.files]
+            mounted.append(path)
 
     def search_mail_disks() -> bytes:
-        found: dict[str, str] = {}
-        for link, owner in _links(machine, table, list(mounted)):
-            target = _target(machine, table, link, owner)
-            is_outside = target and table.find(target).device not in mounted.values()
-            if is_outside and not is_within(target, kept) and _is_data(machine, table, target):
-                found[link] = target
-        return json.dumps(sorted(found.items())[:MAX_LINKS]).encode()
+        links = list(data_links.find(machine, table, mounted).items())
+        if links:
+            settled = SettledPaths(machine, cib)
+            links = [(link, target) for link, target in links if target not in settled]
+        return json.dumps(links[:MAX_LINKS]).encode()
 
     if not mounted:
         return {}
     return dict(json.loads(machine.children.bounded(search_mail_disks, timeout=TIMEOUT)))
-
-
-def _links(machine: Machine, table: MountTable, tops: list[str]) -> Iterator[tuple[str, int]]:
-    """Yield the links in the first levels, each with the owner of its mount point."""
-    pending: list[_Directory] = []
-    for top in tops:
-        with suppress(FileNotFoundError):  # it is being unmounted
-            status = os.lstat(machine.root + top)
-            heapq.heappush(pending, _Directory(1, 0, top, _identity(status), status.st_uid))
-    mount_points, names_read = table.points(), 0
-    seen: set[tuple[int, int]] = set()  # a bind mount shows a directory twice
-    while pending and len(seen) < MAX_DIRECTORIES and names_read < MAX_NAMES:
-        directory = heapq.heappop(pending)
-        if directory.identity in seen:
-            continue
-        seen.add(directory.identity)
-        count, links, subdirectories = _read(machine, directory, mount_points)
-        names_read += count
-        # The links in a container's image or a copy of a system refer to another root.
-        if directory.depth and {"etc", "usr"} <= subdirectories.keys():
-            continue
-        for name in links:
-            yield f"{directory.path}/{name}", directory.owner
-        if directory.depth + 1 < MAX_DEPTH:
-            crowd, depth = directory.crowd * len(subdirectories), directory.depth + 1
-            for name, identity in subdirectories.items():
-                path = f"{directory.path}/{name}"
-                heapq.heappush(pending, _Directory(crowd, depth, path, identity, directory.owner))
-
-
-def _read(
-    machine: Machine, directory: _Directory, mount_points: frozenset[str]
-) -> tuple[int, list[str], dict[str, tuple[int, int]]]:
-    """Return how many names were read, the links, and the identity of each subdirectory."""
-    entries: list[os.DirEntry[str]] = []
-    links, subdirectories = [], {}
-    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
-    with suppress(OSError):  # it has just been removed
-        descriptor = os.open(machine.root + directory.path, flags)
-        try:
-            # A user may have replaced one of its parents with a link.
-            if _identity(os.fstat(descriptor)) == directory.identity:
-                with os.scandir(descriptor) as listing:
-                    entries = list(itertools.islice(listing, MAX_NAMES_IN_DIRECTORY))
-            for entry in entries:
-                if f"{directory.path}/{entry.name}" in mount_points:
-                    continue
-                if entry.is_symlink():
-                    links.append(entry.name)
-                elif entry.is_dir(follow_symlinks=False):
-                    with suppress(FileNotFoundError):
-                        subdirectories[entry.name] = _identity(entry.stat(follow_symlinks=False))
-        finally:
-            os.close(descriptor)
-    return len(entries), links, subdirectories
-
-
-def _identity(status: os.stat_result) -> tuple[int, int]:
-    return status.st_dev, status.st_ino
-
-
-def _target(machine: Machine, table: MountTable, link: str, owner: int) -> str:
-    """Return the local path to which a link leads; "" if a user's link is on the way."""
-
-    def read_trusted_link(path: str) -> str:
-        target = os.readlink(machine.root + path)
-        # The owner of a directory can move a link, and so change what a relative one means.
-        controlling = [path] if os.path.isabs(target) else [path, os.path.dirname(path)]
-        for uid in (os.lstat(machine.root + name).st_uid for name in controlling):
-            if uid >= FIRST_USER and uid != owner:
-                raise errors.Failed(f"{path} belongs to a user")
-        return target
-
-    try:
-        return paths.follow(table, link, mounts.is_local, read_trusted_link)
-    except errors.Failed:
-        return ""
-
-
-def _is_data(machine: Machine, table: MountTable, path: str) -> bool:
-    if mounts.kind_of(table.find(path).fstype) in (mounts.MEMORY, mounts.IMAGE) or path == "/":
-        return False
-    try:
-        status = os.lstat(machine.root + path)
-    except OSError:
-        return False
-    is_software = is_within(path, ["/opt"]) and status.st_uid == os.geteuid()
-    return (stat.S_ISDIR(status.st_mode) or stat.S_ISREG(status.st_mode)) and not is_software
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
@@ -188,7 +65,6 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
                 WARNING,
                 errors.printable(f"{link} is a link to {target}, on {node}'s own disk"),
                 "After a failover, these data are missing or old, and their service may not start.",
-                "stop that service, and replace the link with its target; or let the cluster "
-                "mount a disk at the target",
+                f"{data_links.REMEDY}; or let the cluster mount a disk at the target",
                 node,
             )

@@ -170,5 +170,7 @@ def without_repeats(findings: Collection[Finding]) -> list[Finding]:
     """Omit a monitor's report of a refusal that find_problems() reports, with the agent's remedy."""
     refusals = [finding for finding in findings if finding.check == catalog.CANNOT_START.name]
     explained = {finding.resource for finding in refusals if finding.node and finding.resource}
-    repeats = [finding for finding in refusals if finding.resource in explained and not finding.node]
+    repeats = [
+        finding for finding in refusals if finding.resource in explained and not finding.node
+    ]
     return [finding for finding in findings if finding not in repeats]

@@ -11,6 +11,7 @@ import shlex
 from itertools import chain, permutations, product
 from typing import Collection, Iterator
 
+from mailha.check import settled_paths
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
 from mailha.check.needs import paths
@@ -33,16 +34,19 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             used, present = situation.facts[active].site, situation.facts[standby].site
             if used.listed and not present.listed:  # the roles are still the same
                 yield from compare(used, present, active, standby)
-                yield from _paths(situation.facts[active], situation.facts[standby], standby)
+                remedy = settled_paths.how_to_copy(situation.cib, active)
+                yield from _paths(
+                    situation.facts[active], situation.facts[standby], standby, remedy
+                )
 
 
-def _paths(active: Facts, standby: Facts, name: str) -> Iterator[Finding]:
+def _paths(active: Facts, standby: Facts, name: str, how_to_copy: str) -> Iterator[Finding]:
     used = active.needs.paths if active.needs else None
     present = standby.needs.paths if standby.needs else None
     # During an update, config-sync pauses, and each release has its own paths.
     if used and present and not _is_updating(active.site, standby.site):
         yield from paths.find_problems(
-            used, present, name, active.site.files, active.site.directories
+            used, present, name, active.site.files, active.site.directories, how_to_copy
         )
 
 

@@ -21,11 +21,12 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Iterator
 
-from mailha.check import companions, used_files, writing
+from mailha.check import settled_paths, used_files, writing
 from mailha.check.own_disks import OwnDisks
+from mailha.check.settled_paths import SettledPaths
 from mailha.check.site import has_site
 from mailha.check.used_files import Observation
-from mailha.cluster.cib import Cib, all_resources
+from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.common.errors import join_names, printable
 from mailha.findings import catalog
@@ -33,13 +34,11 @@ from mailha.findings.finding import WARNING, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.products.catalog import of_resource
-from mailha.services import contents, records
+from mailha.services import records
 from mailha.site import places
-from mailha.site.model import SYNC
 from mailha.site.packages import SITE, PackageDatabase
 from mailha.site.places import is_within
-from mailha.sync import pause, selection, settings, ssh
-from mailha.sync.selection import NOT_SELECTED, Selection
+from mailha.sync import pause, ssh
 
 if TYPE_CHECKING:
     from mailha.check.cluster import Situation
@@ -61,8 +60,6 @@ _TABLE_SUFFIXES = (".db", ".lmdb", ".cdb")
 
 _POSTFIX_DIRECTORIES = ("/var/lib/postfix", "/var/spool/postfix")
 """The first has only caches. The agent and mailha.check.postfix see to the queue."""
-
-_UNLESS_LOCAL = f"if each node may have its own, add the path to {companions.ONE_NODE_FILE} on both"
 
 
 @dataclass
@@ -181,22 +178,14 @@ def _has_files(machine: Machine, directory: str) -> bool:
 
 def _without_settled(machine: Machine, cib: Cib, files: dict[str, UsedFile]) -> dict[str, UsedFile]:
     """Leave out what config-sync copies, and what its rules or the administrator keep local."""
-    local = [*_POSTFIX_DIRECTORIES, *companions.read_one_node_list(machine)]
-    if machine.files.exists(contents.FILE):
-        site = contents.read(machine)
-        local += itertools.chain(site.machine, *site.local.values())
-    local = [path for path in local if path.startswith("/")]
-    selections = []
-    for resource in all_resources(cib):
-        if resource.agent == SYNC:
-            with suppress(errors.MailhaError):  # it does not run here, so it copies nothing
-                sender = settings.read(machine, resource.identifier)
-                selections.append(selection.select(machine, sender))
-    selections = selections or [Selection([])]
+    settled = SettledPaths(machine, cib)
     unsettled = {}
     for path, file in files.items():
-        is_unselected = all(rules.why_not(path) == NOT_SELECTED for rules in selections)
-        if is_unselected and file.state != ABSENT and not is_within(path, local):
+        if (
+            file.state != ABSENT
+            and path not in settled
+            and not is_within(path, _POSTFIX_DIRECTORIES)
+        ):
             unsettled[path] = file
     return unsettled
 
@@ -306,7 +295,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             continue
         files = _without_reported(facts, facts.used.files)
         replies = [reply for reply in situation.replies if reply.active == active]
-        yield from _local_data(files, replies or [Reply()], active)
+        yield from _local_data(situation.cib, files, replies or [Reply()], active)
         for reply in replies:
             if not _is_updating(facts, situation.facts[reply.node]):
                 yield from _lacking(situation.cib, files, facts.used.packages, reply)
@@ -314,7 +303,11 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 
 def _without_reported(facts: Facts, files: dict[str, UsedFile]) -> dict[str, UsedFile]:
     """Leave out the files that other rules compare in a better way."""
-    compared = [*facts.site.directories, *facts.files, *filter(None, [facts.logins.sasldb])]
+    compared = [*facts.site.directories, *facts.files, *facts.linked_data.values()]
+    if facts.logins.sasldb:
+        compared.append(facts.logins.sasldb)
+    if facts.needs and facts.needs.paths:
+        compared += facts.needs.paths.digests
     return {path: file for path, file in files.items() if not is_within(path, compared)}
 
 
@@ -328,7 +321,9 @@ def _is_updating(active: Facts, standby: Facts) -> bool:
     )
 
 
-def _local_data(files: dict[str, UsedFile], replies: list[Reply], active: str) -> Iterator[Finding]:
+def _local_data(
+    cib: Cib, files: dict[str, UsedFile], replies: list[Reply], active: str
+) -> Iterator[Finding]:
     """Yield the files that the site writes. Without a reply, they cannot count as the same."""
     by_user: dict[str, list[str]] = {}
     for path, file in sorted(files.items()):
@@ -340,7 +335,7 @@ def _local_data(files: dict[str, UsedFile], replies: list[Reply], active: str) -
             WARNING,
             printable(f"{_describe(user)} writes to {join_names(paths)} on {active}'s own disk"),
             "After a failover, this data is missing or out of date.",
-            f"stop the service, and move the data to the mail disk; {_UNLESS_LOCAL}",
+            f"stop the service, and move the data to the mail disk; {settled_paths.how_to_keep(cib)}",
             active,
         )
 
@@ -349,7 +344,7 @@ def _lacking(
     cib: Cib, files: dict[str, UsedFile], packages: dict[str, str], reply: Reply
 ) -> Iterator[Finding]:
     """Yield the files that the site reads, and that a node lacks or has in another version."""
-    copy = f"copy it from {reply.active}, and let config-sync keep it equal; {_UNLESS_LOCAL}"
+    copy = settled_paths.how_to_copy(cib, reply.active)
     groups: dict[tuple[str, str, str], list[str]] = {}
     for path, file in sorted(files.items()):
         state = reply.states.get(path, file.state)

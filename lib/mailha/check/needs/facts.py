@@ -15,13 +15,14 @@ from mailha.check.needs.locales import LocaleFacts
 from mailha.check.needs.paths import PathFacts
 from mailha.check.needs.programs import ProgramFacts
 from mailha.check.needs.sudo import SudoAccount
+from mailha.check.settled_paths import SettledPaths
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.disks import filesystems
 from mailha.findings.finding import Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
-from mailha.services import contents
+from mailha.services import contents, records
 
 if TYPE_CHECKING:
     from mailha.check.cluster import Situation
@@ -72,6 +73,10 @@ def add_site(machine: Machine, cib: Cib, facts: NeedsFacts) -> None:
     search = paths.PathSearch(machine, site,
                               [disk.value("directory").rstrip("/") for disk in filesystems(cib)])
     facts.paths = replace(search.named(), changed=search.changed())
+    if facts.paths.digests and records.is_active(machine, site.resource(contents.SERVICES)):
+        settled = SettledPaths(machine, cib)
+        facts.paths.digests = {path: digest for path, digest in facts.paths.digests.items()
+                               if path not in settled}
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:

@@ -210,10 +210,12 @@ def find_problems(
     standby: str,
     uncopied: Collection[str],
     data: Sequence[str],
+    how_to_copy: str,
 ) -> Iterator[Finding]:
     """Yield what the standby lacks, or has in another version.
 
     uncopied, data: the active node's SiteFacts.files, and its SiteFacts.directories.
+    how_to_copy: the remedy for another version of a file.
     """
     groups: dict[tuple[str, str, str], list[str]] = {}
     for path, file in sorted(lacking(used, present).items()):
@@ -234,7 +236,7 @@ def find_problems(
         yield Finding(kind, level, text, why, remedy, standby)
     for path, digest in used.digests.items():
         if present.digests.get(path, digest) != digest and not is_within(path, data):
-            yield _other_version(path, used, standby)
+            yield _other_version(path, used, standby, how_to_copy)
     changed = [path for path in uncopied if used.changed.get(path) != present.changed.get(path)]
     if changed:
         text = f"{standby} lacks the changes to the packaged {join_names(changed)}"
@@ -242,7 +244,7 @@ def find_problems(
         yield Finding(catalog.PATH_MISSING, WARNING, text, why, BY_SETUP, standby)
 
 
-def _other_version(path: str, used: PathFacts, standby: str) -> Finding:
+def _other_version(path: str, used: PathFacts, standby: str, remedy: str) -> Finding:
     file = used.needed[path]
     is_of_job = file in used.of_jobs
     return Finding(
@@ -250,6 +252,6 @@ def _other_version(path: str, used: PathFacts, standby: str) -> Finding:
         NOTE if is_of_job else WARNING,
         printable(f"{standby} has another version of {path}, which {file} names"),
         "After a failover, the service or job that uses it may have old settings.",
-        "move the file to /etc or /usr/local, which config-sync copies, and name it there",
+        remedy,
         standby,
     )

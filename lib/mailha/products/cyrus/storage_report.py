@@ -3,17 +3,18 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 
 from mailha.cluster import cib
 from mailha.cluster.disks import FILESYSTEM
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import data_links, mounts
 from mailha.node.machine import Machine
 from mailha.products.cyrus import config_reader, storage_check
 from mailha.products.cyrus.imapd import Imapd
 from mailha.products.cyrus.storage_check import Survey, Verdict
-from mailha.products.cyrus.storage_rules import Requirements
+from mailha.products.cyrus.storage_rules import LASTING, Requirements
 from mailha.sync.peers import node_name
 
 DISK_TIMEOUT = 5.0
@@ -32,8 +33,35 @@ def check_storage(machine: Machine, requirements: Requirements) -> tuple[Imapd, 
     requirements.refuse_unknown_paths(targets)
     verdicts = storage_check.check_paths(survey, requirements, targets)
     storage_check.check_existence(machine, verdicts, DISK_TIMEOUT)
+    _refuse_linked_data(survey, verdicts)
     _refuse_used_elsewhere(machine, verdicts)
     return imapd, verdicts
+
+
+def _refuse_linked_data(survey: Survey, verdicts: list[Verdict]) -> None:
+    """Mark a directory as unfit if a link in it leads to a place that its rule does not allow."""
+    with_data = [verdict for verdict in verdicts if _holds_data(verdict)]
+    if not with_data:
+        return
+    directories = [verdict.real for verdict in with_data]
+
+    def search_links() -> bytes:
+        return json.dumps(data_links.find(survey.machine, survey.own_table, directories)).encode()
+
+    links = json.loads(survey.machine.children.bounded(search_links, timeout=DISK_TIMEOUT))
+    for link, target in links.items():
+        for verdict in with_data:
+            if verdict.fit and mounts.is_at_or_below(link, verdict.real):
+                if not storage_check.check_path(survey, verdict.target._replace(path=target)).fit:
+                    verdict.fit = False
+                    verdict.reason = f"'{link}' is a link to '{target}', on this node's own disk"
+                    verdict.remedy = data_links.REMEDY
+
+
+def _holds_data(verdict: Verdict) -> bool:
+    """Return True for a fit path on a local disk, whose data must move to the other node."""
+    is_local = mounts.kind_of(verdict.type).local
+    return verdict.fit and bool(verdict.exists) and is_local and verdict.target.rule.name in LASTING
 
 
 def _refuse_used_elsewhere(machine: Machine, verdicts: list[Verdict]) -> None:
