@@ -130,3 +130,21 @@ def test_unit_whose_program_was_deleted_is_named(alice):
     alice.sh("rm /opt/filter")
     [problem] = problems(alice, "filter.service")
     assert problem["is_certain"] and problem["reason"] == "/opt/filter does not exist"
+
+
+FIND_SCRATCH = """
+import sys
+sys.path.insert(0, "/usr/lib/ocf/lib")
+from mailha.check import scratch_files
+from mailha.node.machine import Machine
+
+print(*scratch_files.find(Machine(), dict.fromkeys(sys.argv[1:], "nanny.service")))
+"""
+
+
+def test_only_the_file_that_a_start_creates_is_scratch(alice):
+    alice.sh("touch /opt/data /opt/scratch")
+    start = "rm /opt/scratch; touch /opt/data /opt/scratch"
+    alice.sh(f"systemd-run --unit=nanny -p Type=oneshot -p RemainAfterExit=yes sh -c '{start}'")
+    found = alice.python(FIND_SCRATCH, "/opt/data", "/opt/scratch", "/opt/gone")
+    assert found.split() == ["/opt/scratch"]

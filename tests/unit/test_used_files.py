@@ -177,6 +177,36 @@ def test_data_on_the_own_disk_stop_a_switchover_until_they_have_moved(pair, here
     assert not pair.findings(here)
 
 
+@pytest.mark.parametrize(
+    ("born", "reloaded", "check"),
+    [
+        ([1003], 1001, "site-file"),
+        ([5002], 5000, "site-file"),
+        ([999], 1001, "site-data"),
+        ([3000], 5000, "site-data"),
+        ([None], 1001, "site-data"),
+        ([1003, 999], 1001, "site-data"),
+    ],
+    ids=["start", "reload", "older", "later", "unknown", "next to data"],
+)
+def test_file_that_a_service_creates_at_its_start_stops_no_switchover(pair, born, reloaded, check):
+    """The unit began to start 1000 s after the boot."""
+    machine = pair.bob.machine
+    boot = machine.clock.wall() - machine.clock.monotonic()
+    times = {f"/var/lib/amavis/db/{at}.db": boot + at if at else 0 for at in born}
+    pair.bob.start("postfix", writes=list(times))
+    unit = (
+        "Id=postfix.service\nInactiveExitTimestampMonotonic=1000000000\n"
+        f"ActiveEnterTimestampMonotonic=1001000000\nStateChangeTimestampMonotonic={reloaded}000000\n"
+    )
+    machine.children.answer(["systemctl", "show"], stdout=unit.encode())
+    listing = "".join(f"{time:.3f} {machine.root}{path}\0" for path, time in times.items())
+    machine.children.answer(["stat"], stdout=listing.encode())
+    [finding] = pair.findings()
+    assert finding.check == check
+    assert bool(readiness([finding], "alice").switchover) == (check == "site-data")
+
+
 def test_second_local_disk_is_no_mail_disk_but_a_pool_of_the_cluster_is(pair):
     pair.bob.mount("/srv/fast", "xfs")
     pair.bob.start("cyrus-imapd", writes=["/srv/fast/index"])

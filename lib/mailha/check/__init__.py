@@ -17,6 +17,7 @@ nodes, site, companions, postfix    differences between the nodes
 needs           interfaces, accounts and programs that the standby lacks
 requirements, standby               what setup has established, and a node has lost
 used_files, standby_files           the files that the running site uses, and the standby lacks
+scratch_files   those of these files that a service creates at its start
 linked_data     links on the mail disk that lead to the node's own disk
 settled_paths   the files that config-sync copies, or that may differ; the remedies for the others
 writing, own_disks                  whether each node can create files where a start writes

@@ -21,7 +21,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Iterator
 
-from mailha.check import settled_paths, used_files, writing
+from mailha.check import scratch_files, settled_paths, used_files, writing
 from mailha.check.own_disks import OwnDisks
 from mailha.check.settled_paths import SettledPaths
 from mailha.check.site import has_site
@@ -30,7 +30,7 @@ from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.common.errors import join_names, printable
 from mailha.findings import catalog
-from mailha.findings.finding import WARNING, Finding
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.products.catalog import of_resource
@@ -69,12 +69,14 @@ class UsedFile:
     user: the unit or the resource that uses it.
     state: a digest, PRESENT or DATA.
     package: the package that has installed it, or "".
+    is_scratch: see mailha.check.scratch_files.
     """
 
     user: str
     is_written: bool
     state: str = PRESENT
     package: str = ""
+    is_scratch: bool = False
 
 
 @dataclass
@@ -135,6 +137,7 @@ def collect(machine: Machine, cib: Cib) -> UsedFacts:
 
     reply = machine.children.bounded(compare_used_files, timeout=TIMEOUT)
     facts = documents.load(UsedFacts, json.loads(reply))
+    _mark_scratch(machine, facts.files)
     names = {file.package for file in facts.files.values() if file.package}
     facts.packages = pause.versions(machine, sorted(names))
     facts.workspaces = sorted(observation.workspaces)
@@ -157,6 +160,16 @@ def _look_up_packages(machine: Machine, observation: Observation) -> None:
         else:
             sighting.is_of_system = places.is_state_of_system(database, path)
     used_files.save(machine, observation)
+
+
+def _mark_scratch(machine: Machine, files: dict[str, UsedFile]) -> None:
+    users = {}
+    for path, file in files.items():
+        if file.is_written and file.state != DATA and file.user != used_files.PACEMAKER:
+            users[path] = file.user
+    with suppress(errors.Failed):  # then they count as data
+        for path in scratch_files.find(machine, users):
+            files[path].is_scratch = True
 
 
 def _data_directories(machine: Machine, cib: Cib) -> dict[str, str]:
@@ -329,15 +342,16 @@ def _local_data(
     for path, file in sorted(files.items()):
         if file.is_written and any(reply.states.get(path) != file.state for reply in replies):
             by_user.setdefault(file.user, []).append(path)
+    move = "stop the service, and move the data to the mail disk"
+    remedy = f"{move}; {settled_paths.how_to_keep(cib)}"
     for user, paths in by_user.items():
-        yield Finding(
-            catalog.SITE_DATA,
-            WARNING,
-            printable(f"{_describe(user)} writes to {join_names(paths)} on {active}'s own disk"),
-            "After a failover, this data is missing or out of date.",
-            f"stop the service, and move the data to the mail disk; {settled_paths.how_to_keep(cib)}",
-            active,
-        )
+        text = printable(f"{_describe(user)} writes to {join_names(paths)} on {active}'s own disk")
+        if all(files[path].is_scratch for path in paths):
+            why = "It has created that at its start, so it can start without it after a failover."
+            yield Finding(catalog.SITE_FILE, NOTE, text, why, remedy, active)
+        else:
+            why = "After a failover, this data is missing or out of date."
+            yield Finding(catalog.SITE_DATA, WARNING, text, why, remedy, active)
 
 
 def _lacking(
