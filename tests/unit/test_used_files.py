@@ -20,6 +20,7 @@ from test_site_inventory import Server
 from mailha.check import companions, rules, standby_files, used_files, writing
 from mailha.check.needs.facts import NeedsFacts
 from mailha.check.needs.paths import PathFacts
+from mailha.check.needs.programs import ProgramFacts
 from mailha.check.node import parse
 from mailha.findings.readiness import readiness
 from mailha.node import open_files
@@ -288,6 +289,16 @@ def test_standby_needs_the_files_of_packages(pair, version, remedy):
     pair.alice.remove(PLUGIN)
     pair.alice.has_version(version)
     assert [(finding.remedy, finding.node) for finding in pair.findings()] == [(remedy, "alice")]
+
+
+def test_missing_program_is_no_second_finding(pair):
+    pair.bob.start("postfix", reads=["/opt/filter"])
+    state = situation(MAIL, bob=rules.collect(pair.bob.machine, pair.cib, "bob", ROWS))
+    state.facts["bob"].needs = NeedsFacts(programs=ProgramFacts(present=["/opt/filter"]))
+    state.facts["alice"].needs = NeedsFacts(programs=ProgramFacts(missing={"/opt/filter": "a"}))
+    state.replies = [standby_files.Reply({"/opt/filter": "absent"}, node="alice", active="bob")]
+    rows = [rule for rule in rules.TABLE if rule.key in ("used", "needs")]
+    assert [finding.check for finding in rules.apply(state, rows)] == ["program-missing"]
 
 
 def test_update_of_one_node_causes_no_finding(pair):

@@ -167,7 +167,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 
 
 def without_repeats(findings: Collection[Finding]) -> list[Finding]:
-    """Omit a monitor's report of a refusal that find_problems() reports, with the agent's remedy."""
+    """Omit a monitor's report of a refusal if find_problems() has it, with the agent's remedy."""
     refusals = [finding for finding in findings if finding.check == catalog.CANNOT_START.name]
     explained = {finding.resource for finding in refusals if finding.node and finding.resource}
     repeats = [

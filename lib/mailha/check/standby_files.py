@@ -38,6 +38,7 @@ from mailha.services import records
 from mailha.site import places
 from mailha.site.packages import SITE, PackageDatabase
 from mailha.site.places import is_within
+from mailha.site.survey import POSTFIX_DIRECTORIES
 from mailha.sync import pause, ssh
 
 if TYPE_CHECKING:
@@ -57,9 +58,6 @@ MAX_DATA_DIRECTORIES = 1000
 
 _TABLE_SUFFIXES = (".db", ".lmdb", ".cdb")
 """Two builds of one table differ, so its source is compared."""
-
-_POSTFIX_DIRECTORIES = ("/var/lib/postfix", "/var/spool/postfix")
-"""The first has only caches. The agent and mailha.check.postfix see to the queue."""
 
 
 @dataclass
@@ -197,7 +195,7 @@ def _without_settled(machine: Machine, cib: Cib, files: dict[str, UsedFile]) -> 
         if (
             file.state != ABSENT
             and path not in settled
-            and not is_within(path, _POSTFIX_DIRECTORIES)
+            and not is_within(path, POSTFIX_DIRECTORIES)
         ):
             unsettled[path] = file
     return unsettled
@@ -310,8 +308,11 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
         replies = [reply for reply in situation.replies if reply.active == active]
         yield from _local_data(situation.cib, files, replies or [Reply()], active)
         for reply in replies:
-            if not _is_updating(facts, situation.facts[reply.node]):
-                yield from _lacking(situation.cib, files, facts.used.packages, reply)
+            standby = situation.facts[reply.node]
+            if not _is_updating(facts, standby):
+                reported = _missing_programs(facts, standby) if situation.is_pair else set()
+                others = {path: file for path, file in files.items() if path not in reported}
+                yield from _lacking(situation.cib, others, facts.used.packages, reply)
 
 
 def _without_reported(facts: Facts, files: dict[str, UsedFile]) -> dict[str, UsedFile]:
@@ -322,6 +323,13 @@ def _without_reported(facts: Facts, files: dict[str, UsedFile]) -> dict[str, Use
     if facts.needs and facts.needs.paths:
         compared += facts.needs.paths.digests
     return {path: file for path, file in files.items() if not is_within(path, compared)}
+
+
+def _missing_programs(active: Facts, standby: Facts) -> set[str]:
+    """Return the programs that mailha.check.needs.programs reports."""
+    if not active.needs or not standby.needs:
+        return set()
+    return set(active.needs.programs.present).intersection(standby.needs.programs.missing)
 
 
 def _is_updating(active: Facts, standby: Facts) -> bool:
