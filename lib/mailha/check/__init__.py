@@ -3,7 +3,7 @@
 
 rules           the table of all facts and rules
 safety          asks the cluster and the other nodes, and applies the table
-node, collecting                    the facts about one node: mounts, units, versions, files
+node, fact_types, collecting        the facts about one node: mounts, units, versions, files
 cluster         the state of Pacemaker and Corosync, with the facts of all nodes
 services, outages, maintenance      resources that are not running, and why
 fencing, power, reboot              fencing devices

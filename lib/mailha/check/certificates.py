@@ -6,8 +6,9 @@ from __future__ import annotations
 import re
 import ssl
 import time
-from typing import TYPE_CHECKING, Iterable, Iterator
+from typing import Iterable, Iterator
 
+from mailha.check.cluster import Situation
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
@@ -15,9 +16,6 @@ from mailha.flow.result import WARN_BEFORE_EXPIRY, PresentedCertificate
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS
 from mailha.products.postfix.settings import MAIN_CF
-
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
 
 OPENSSL_TIMEOUT = 2.0
 """Timeout for openssl, in seconds. It normally needs a few milliseconds."""

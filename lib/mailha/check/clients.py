@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Iterator
+from typing import Iterator
 
+from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
-from mailha.check.site import has_site
+from mailha.check.fact_types import ClientFacts
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.findings import catalog
@@ -25,21 +25,11 @@ from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, WAKE, waking
 from mailha.services.clients.connections import ClientConnection
 from mailha.services.contents import JOBS, SERVICES_AGENT
+from mailha.site.model import has_site
 from mailha.site.patch import order_name
 from mailha.site.render import client_resources
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
 _TESTED_PORTS = (993, 143, 443, 25)
-
-
-@dataclass
-class ClientFacts:
-    """What hinders the agent on one node. unwoken: the addresses whose clients it cannot wake."""
-
-    lacks_nft: bool = False
-    unwoken: list[str] = field(default_factory=list)
 
 
 def collect(machine: Machine, cib: Cib) -> ClientFacts:

@@ -9,9 +9,8 @@ from dataclasses import dataclass, field
 from typing import Sequence
 from xml.etree.ElementTree import Element
 
+from mailha.check.fact_types import PowerReading, Reply
 from mailha.check.node import Facts
-from mailha.check.power import PowerReading
-from mailha.check.standby_files import Reply
 from mailha.cluster import quorum, stonith
 from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.devices import HiddenAddresses

@@ -17,6 +17,7 @@ from typing import Iterable
 
 from mailha.check import companions, disk_access, logins, ports, site, writing
 from mailha.check.companions import CompanionFacts
+from mailha.check.fact_types import Logins, NeedsFacts, PortFacts, SiteFacts
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
                                UnitFacts, local_disks, shared_disks)
@@ -35,7 +36,7 @@ from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
 from mailha.services.release import read as read_last_run
 from mailha.site import address_files, boot_addresses, reach, service
-from mailha.site.model import backing_disks
+from mailha.site.model import backing_disks, has_site
 from mailha.sync.account_files import read_lines
 from mailha.sync.cluster import addresses as floating_addresses
 
@@ -233,31 +234,31 @@ def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
 
 def one_node_list(here: Inspection) -> list[str]:
     """Return the companion services that the administrator wants on one node only."""
-    return [] if site.has_site(here.cib) else companions.read_one_node_list(here.machine)
+    return [] if has_site(here.cib) else companions.read_one_node_list(here.machine)
 
 
 def companion_facts(here: Inspection) -> dict[str, CompanionFacts] | None:
     """Return the companion services; None if the whole site moves."""
-    return None if site.has_site(here.cib) else companions.collect(here.machine, here.cib)
+    return None if has_site(here.cib) else companions.collect(here.machine, here.cib)
 
 
-def site_facts(here: Inspection) -> site.SiteFacts:
+def site_facts(here: Inspection) -> SiteFacts:
     """Return the parts of the site that do not move with the mail."""
-    if site.has_site(here.cib):
+    if has_site(here.cib):
         return site.collect(here.machine, here.cib, here.facts.node, here.facts.unknown)
     return site.collect_by_hand(here.machine, here.cib)
 
 
-def closed_ports(here: Inspection) -> ports.PortFacts:
+def closed_ports(here: Inspection) -> PortFacts:
     """Return the closed ports of a site."""
     if not here.facts.site.digest:
-        return ports.PortFacts()
+        return PortFacts()
     site_list = contents.read(here.machine)
     is_active = records.is_active(here.machine, site_list.resource(SERVICES))
     return ports.collect(here.machine, site_list, is_active=is_active)
 
 
-def site_needs(here: Inspection) -> needs.NeedsFacts | None:
+def site_needs(here: Inspection) -> NeedsFacts | None:
     """Return the interfaces, accounts and programs."""
     names = [*here.managed_units, *companions.started_by_agents(here.cib)]
     found = needs.collect(here.machine, here.cib, names, here.facts.files)
@@ -400,7 +401,7 @@ def _digest(content: bytes, own_names: Iterable[str]) -> str:
 
 # Passwords
 
-def login_facts(here: Inspection) -> logins.Logins:
+def login_facts(here: Inspection) -> Logins:
     """Return the facts that determine whether users can log in on this node."""
     machine = here.machine
     found = logins.collect(machine,
@@ -415,7 +416,7 @@ def login_facts(here: Inspection) -> logins.Logins:
 
 def passwords(here: Inspection) -> Passwords | None:
     """Return a summary of the password file, if it is on a local disk instead of the mail disk."""
-    if site.has_site(here.cib):
+    if has_site(here.cib):
         return None     # config-sync copies the file, and setup has set a fixed realm
     machine = here.machine
     directories = [resource.value("directory") for resource in disks.filesystems(here.cib)]

@@ -11,13 +11,12 @@ from typing import Iterator, Mapping
 
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
-from mailha.check.site import has_site
 from mailha.cluster.cib import Cib, Resource, all_resources, boolean
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.catalog import mail_servers
 from mailha.services.contents import SERVICES_AGENT
-from mailha.site.model import is_mta
+from mailha.site.model import is_mta, has_site
 
 
 def unsafe_orders(cib: Cib, runs_commands: bool) -> list[Mapping[str, str]]:

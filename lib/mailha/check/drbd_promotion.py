@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Iterator
+from typing import Iterator
 
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import PromotionFacts
 from mailha.cluster import drbd_rules, fencing_time, mirrors, watchdog
 from mailha.cluster.cib import Cib, CibNode
 from mailha.common import errors
@@ -18,9 +19,6 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node import drbd, drbd_contact, kernel_log
 from mailha.node.machine import Machine
-
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
 
 TIMEOUT = 5.0
 
@@ -39,22 +37,6 @@ _NEEDS_A_PERSON = (
     "DRBD then cannot tell that its copy is the newest, and the mail waits for the other node or "
     "for 'mailha takeover'."
 )
-
-
-@dataclass
-class PromotionFacts:
-    """What a promotion on one node depends on.
-
-    missing: for each resource, the lines of PROTECTION that its configuration lacks.
-    notice_time: the longest time that a resource needs to notice a dead connection, in seconds.
-    is_logged: the journal receives the kernel's messages.
-    is_log_overrun: the journal has recently missed some of them.
-    """
-
-    missing: dict[str, list[str]] = field(default_factory=dict)
-    notice_time: float = 0.0
-    is_logged: bool = True
-    is_log_overrun: bool = False
 
 
 def collect(machine: Machine, cib: Cib, unknown: list[str]) -> PromotionFacts:

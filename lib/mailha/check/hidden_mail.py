@@ -12,7 +12,6 @@ import re
 from typing import Iterator
 
 from mailha.check.cluster import Situation
-from mailha.check.site import has_site
 from mailha.cluster import disks
 from mailha.cluster.cib import Cib
 from mailha.common.errors import join_names, printable
@@ -24,6 +23,7 @@ from mailha.node.machine import Machine
 from mailha.pair.paths import SAN_MANUAL
 from mailha.services import contents
 from mailha.site import originals
+from mailha.site.model import has_site
 from mailha.site.places import is_within
 from mailha.sync import ssh_keys
 

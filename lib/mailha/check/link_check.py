@@ -13,7 +13,6 @@ from typing import Iterator
 from mailha.check.cluster import Situation, is_on
 from mailha.check.companions import BY_SETUP
 from mailha.check.maintenance import MODE
-from mailha.check.site import has_site
 from mailha.cluster.cib import (
     Cib,
     Resource,
@@ -29,6 +28,7 @@ from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
 from mailha.site.addresses import LINK_CHECK, is_address
+from mailha.site.model import has_site
 
 AGENT = "/usr/lib/ocf/resource.d/heartbeat/IPaddr2"
 

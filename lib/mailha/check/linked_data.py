@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import json
 import os
-from typing import TYPE_CHECKING, Iterator
+from typing import Iterator
 
+from mailha.check.cluster import Situation
 from mailha.check.settled_paths import SettledPaths
 from mailha.cluster import disks
 from mailha.cluster.cib import Cib
@@ -22,9 +23,6 @@ from mailha.node import data_links, mounts, paths
 from mailha.node.machine import Machine
 from mailha.services import contents
 from mailha.site.places import is_within
-
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
 
 MAX_LINKS = 5
 TIMEOUT = 10.0

@@ -6,9 +6,10 @@ from __future__ import annotations
 import contextlib
 import glob
 import os
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Iterator
+from typing import Iterator
 
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import WaitingMail
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
@@ -19,27 +20,11 @@ from mailha.products import programs
 from mailha.products.postfix import instances, postqueue, queue_files
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
 USUAL_WAIT = 60.0
 """A message may wait this many seconds for its first attempt."""
 
 LONG_WAIT = 900.0
 """After this many seconds, neither a failover nor greylisting explains the delay."""
-
-
-@dataclass
-class WaitingMail:
-    """The oldest message in the queue of the standby's relay.
-
-    unit: the relay.
-    reason: why the last attempt has failed, if that is known.
-    """
-
-    unit: str
-    age: float
-    reason: str = ""
 
 
 def collect(machine: Machine) -> WaitingMail | None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import hashlib
 import shlex
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Iterable, Iterator, Mapping
+from typing import Iterable, Iterator, Mapping
 
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import Logins
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
@@ -17,39 +18,8 @@ from mailha.products.cyrus import users as cyrus
 from mailha.products.product import Accounts
 from mailha.sync.account_files import read_lines
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
 SASLDB_TIMEOUT = 2.0
 """Timeout for listing the entries in sasldb2, in seconds."""
-
-
-@dataclass
-class Logins:
-    """The login-related facts about one node.
-
-    saslauthd: the socket on which Cyrus expects saslauthd; "" if Cyrus does not use it.
-    silent: no process is listening on that socket.
-    on_demand: the cluster starts saslauthd when this node becomes active.
-    users: the system accounts that have a password, each with a digest of the password hash and the
-        day it was last changed; None if the mail server does not use system accounts.
-    numbers: the uid of each of those accounts, if the accounts own the mail on the disk.
-    sasldb: Cyrus's password file.
-    realm: the realm that Cyrus uses in that file.
-    unread: a newer password file that no program reads.
-    strange: the users whose passwords are valid only for this node's host name, which differs from
-        the realm that Cyrus uses.
-    """
-
-    saslauthd: str = ""
-    silent: bool = False
-    on_demand: bool = False
-    users: dict[str, list[str]] | None = None
-    numbers: dict[str, str] = field(default_factory=dict)
-    sasldb: str = ""
-    realm: str = ""
-    unread: str = ""
-    strange: list[str] = field(default_factory=list)
 
 
 def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:

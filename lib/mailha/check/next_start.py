@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import functools
 import os
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Callable, Collection, Iterable, Iterator, NamedTuple
+from typing import Callable, Collection, Iterable, Iterator, NamedTuple
 
 from mailha.agent import loading
 from mailha.agent.declaration import Agent
 from mailha.agent.next_start import raise_refusal
 from mailha.check import parameters
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import StartProblem
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.findings import catalog
@@ -28,25 +29,8 @@ from mailha.services import contents, records, updating
 from mailha.site import service
 from mailha.site.model import SYNC
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
 TIMEOUT = 8.0
 """The limit for all tests together, in seconds. The other node waits for these facts."""
-
-
-@dataclass
-class StartProblem:
-    """Why a service could not start again or, if not is_certain, why that is unknown.
-
-    resource: the resource whose agent would refuse the start, or "".
-    """
-
-    title: str
-    reason: str
-    remedy: str = ""
-    is_certain: bool = False
-    resource: str = ""
 
 
 class _Test(NamedTuple):

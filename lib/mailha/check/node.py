@@ -10,21 +10,12 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass, field
 
-from mailha.check.clients import ClientFacts
 from mailha.check.companions import CompanionFacts
 from mailha.check.disk_access import DiskAccess
-from mailha.check.drbd_promotion import PromotionFacts
-from mailha.check.local_mail import WaitingMail
-from mailha.check.logins import Logins
-from mailha.check.needs.facts import NeedsFacts
-from mailha.check.next_start import StartProblem
-from mailha.check.ports import PortFacts
+from mailha.check.fact_types import (ClientFacts, Logins, NeedsFacts, PortFacts, PromotionFacts,
+                                     SelinuxFacts, SiteFacts, StartProblem, SystemFacts, UsedFacts,
+                                     WaitingMail, WatchFacts)
 from mailha.check.sbd import SbdFacts
-from mailha.check.selinux import SelinuxFacts
-from mailha.check.site import SiteFacts
-from mailha.check.standby_files import UsedFacts
-from mailha.check.system import SystemFacts
-from mailha.check.watch_settings import WatchFacts
 from mailha.cluster import disks
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import started_after

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Collection, Iterator, Mapping, Sequence
+from typing import Collection, Iterator, Mapping, Sequence
 
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import PortFacts
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
@@ -23,37 +24,11 @@ from mailha.services.contents import Contents
 from mailha.site import closed_ports, observation, units
 from mailha.site.docker import engine
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
 _NFT = ("/usr/sbin/nft", "/sbin/nft")
 
 _BY_HAND = (f"make the firewalls agree, or edit {closed_ports.FILE} and run "
             "'mailha setup --load-ports'")
 _BY_SETUP = f"run 'mailha setup'; if that does not close it, {_BY_HAND}"
-
-
-@dataclass
-class PortFacts:
-    """What a stranger can reach while the site runs on one node.
-
-    listening: the tested ports on which the node listens for other machines.
-    closed: the closed ports, by floating address.
-    error: why the closed ports are unknown.
-    rules: the node's firewall as text, for a backup.
-    fixed: the closed ports, by fixed address on an interface that faces the outside.
-    leaks: the ports that are open although closed_ports.FILE lists them, by address.
-    only_ipv4: the ports that this file leaves open for IPv6.
-    """
-
-    tested: list[int] = field(default_factory=list)
-    listening: list[int] = field(default_factory=list)
-    closed: dict[str, list[int]] = field(default_factory=dict)
-    error: str = ""
-    rules: str = ""
-    fixed: dict[str, list[int]] = field(default_factory=dict)
-    leaks: dict[str, list[int]] = field(default_factory=dict)
-    only_ipv4: list[int] = field(default_factory=list)
 
 
 def version_of(address: str) -> int:

@@ -9,8 +9,10 @@ machine, before a real failure exposes it.
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Iterator, NamedTuple
+from typing import Iterator
 
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import PowerReading
 from mailha.cluster import pacemaker, power
 from mailha.cluster.cib import Cib
 from mailha.cluster.device_parameters import ValueUnknown
@@ -23,9 +25,6 @@ from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.node.machine import Machine
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
 RECHECK_DELAY = 8.0
 """Delay before a node that is reported as "off" is checked again, in seconds. The node may have
 just died, and Corosync needs this long to notice.
@@ -36,18 +35,6 @@ OWN_DEVICE_TIMEOUT = 3.0
 """Timeout for the device that fences this node, in seconds. It is short because a node often cannot
 reach its own BMC.
 """
-
-
-class PowerReading(NamedTuple):
-    """The power state of an online node, as reported by a device.
-
-    failure: why the state is unknown, or "".
-    """
-
-    device: str
-    node: str
-    is_on: bool
-    failure: str = ""
 
 
 def read(machine: Machine, cib: Cib, here: str, status: Status, seconds: float

@@ -11,9 +11,10 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Iterator, Mapping
+from typing import Iterator, Mapping
 
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import SelinuxFacts
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
@@ -22,24 +23,7 @@ from mailha.node.machine import Machine
 from mailha.node.selinux import DISABLED, ENFORCING
 from mailha.services import contents
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
 MANUAL = "/usr/share/doc/mailha/docs/selinux.md"
-
-
-@dataclass
-class SelinuxFacts:
-    """The facts about one node; see mailha.node.selinux.
-
-    mode: "" if it is unknown.
-    exposed: the mount points of the mail disks on which restorecon would set wrong labels.
-    """
-
-    mode: str = ""
-    settings: list[str] = field(default_factory=list)
-    booleans: dict[str, bool] = field(default_factory=dict)
-    exposed: list[str] = field(default_factory=list)
 
 
 def collect(machine: Machine) -> SelinuxFacts:

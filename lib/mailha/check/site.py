@@ -12,11 +12,12 @@ administrator has declared local to the machine.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Iterator
+from typing import Iterator
 
 from mailha.check import requirements
+from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP, started_by_agents
+from mailha.check.fact_types import SiteFacts
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common.errors import join_names, recorded_in
 from mailha.findings import catalog
@@ -30,68 +31,16 @@ from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.products.dovecot.product import PRODUCT as DOVECOT
 from mailha.products.kopano.product import PRODUCT as KOPANO
 from mailha.services import contents, records
-from mailha.services.contents import MOUNTS_AGENT, SERVICES, Contents
+from mailha.services.contents import SERVICES, Contents
 from mailha.site import messages, originals, settings, survey, unit_guards, units
 from mailha.site.docker import engine, limits
 from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.sync import cluster, node_identity, pause
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
 MAX_LATE_FILES = 3
 
 _BY_HAND = ("add it on both nodes; in the manual, see 'Delivery through a pipe' in site.md, or for "
             "Exim's acl_smtp_rcpt and hold_domains 'Mail waits meanwhile' in config-sync.md")
-
-
-@dataclass
-class SiteFacts:
-    """The facts about the site on one node.
-
-    digest: the digest of the node's contents.FILE; "" if the file does not exist.
-    unguarded: units that could start outside the cluster.
-    units, directories, files: those that neither move with the mail nor belong to the operating
-        system.
-    gone: units that are in contents.FILE, but have been removed or masked.
-    bound: services that listen on one of this node's fixed addresses.
-    late_files: files that were written to *.before-mailha after the move, messages first.
-    of_system: directories of the operating system that release 1.1 has moved to the mail disk.
-    docker: what setup would refuse in Docker, each with its remedy.
-    unmet: see mailha.check.requirements.
-    installed: the version of each package; empty if that is unknown.
-    listed, plugins: on the active node, Contents.packages and Inventory.plugins.
-    sockets: the TCP listeners of each unit: on the active node the site's, elsewhere all others.
-    outside: the site's units that are running although the cluster has not started them.
-    both: whether each unit in Contents.both is running.
-    runs_commands: on the active node, Postfix may deliver mail with a command.
-    bypasses_server: in a cluster that was made by hand, the MTA delivers even without Dovecot.
-    """
-
-    digest: str = ""
-    unguarded: list[str] = field(default_factory=list)
-    units: list[str] = field(default_factory=list)
-    directories: list[str] = field(default_factory=list)
-    files: list[str] = field(default_factory=list)
-    gone: list[str] = field(default_factory=list)
-    bound: list[str] = field(default_factory=list)
-    late_files: list[str] = field(default_factory=list)
-    docker: dict[str, str] = field(default_factory=dict)
-    unmet: dict[str, list[str]] = field(default_factory=dict)
-    installed: dict[str, str] = field(default_factory=dict)
-    listed: list[str] = field(default_factory=list)
-    plugins: list[str] = field(default_factory=list)
-    sockets: dict[str, list[str]] = field(default_factory=dict)
-    outside: list[str] = field(default_factory=list)
-    both: dict[str, bool] = field(default_factory=dict)
-    of_system: list[str] = field(default_factory=list)
-    runs_commands: bool = False
-    bypasses_server: bool = False
-
-
-def has_site(cib: Cib) -> bool:
-    """Return True if a cluster is configured to move a whole site."""
-    return any(resource.agent == MOUNTS_AGENT for resource in all_resources(cib))
 
 
 def collect(machine: Machine, cib: Cib, node: str, unknown: list[str]) -> SiteFacts:

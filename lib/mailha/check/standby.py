@@ -14,10 +14,10 @@ from typing import Collection, Iterator
 from mailha.check import settled_paths
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
+from mailha.check.fact_types import SiteFacts
 from mailha.check.needs import paths
 from mailha.check.node import Facts
 from mailha.check.ports import describe
-from mailha.check.site import SiteFacts
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding

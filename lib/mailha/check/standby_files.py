@@ -18,13 +18,15 @@ import json
 import os
 import stat
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
-from typing import TYPE_CHECKING, Iterator
+from dataclasses import asdict
+from typing import Iterator
 
 from mailha.check import scratch_files, settled_paths, used_files, writing
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import ABSENT, DATA, PRESENT, Reply, UsedFacts, UsedFile
+from mailha.check.node import Facts
 from mailha.check.own_disks import OwnDisks
 from mailha.check.settled_paths import SettledPaths
-from mailha.check.site import has_site
 from mailha.check.used_files import Observation
 from mailha.cluster.cib import Cib
 from mailha.common import errors
@@ -36,20 +38,14 @@ from mailha.node.machine import Machine
 from mailha.products.catalog import of_resource
 from mailha.services import records
 from mailha.site import places
+from mailha.site.model import has_site
 from mailha.site.packages import SITE, PackageDatabase
 from mailha.site.places import is_within
 from mailha.site.survey import POSTFIX_DIRECTORIES
 from mailha.sync import pause, ssh
 
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-    from mailha.check.node import Facts
-
 TIMEOUT = 10.0
 REPLY_TIMEOUT = 30.0
-
-ABSENT, PRESENT, DATA = "absent", "present", "data"
-"""The states of a path besides a digest. DATA is a directory of a product that holds files."""
 
 DIGESTED = 4 << 20
 """Of a larger file, only the size and this many bytes at each end are compared."""
@@ -58,53 +54,6 @@ MAX_DATA_DIRECTORIES = 1000
 
 _TABLE_SUFFIXES = (".db", ".lmdb", ".cdb")
 """Two builds of one table differ, so its source is compared."""
-
-
-@dataclass
-class UsedFile:
-    """A file or directory on one of the active node's own disks.
-
-    user: the unit or the resource that uses it.
-    state: a digest, PRESENT or DATA.
-    package: the package that has installed it, or "".
-    is_scratch: see mailha.check.scratch_files.
-    """
-
-    user: str
-    is_written: bool
-    state: str = PRESENT
-    package: str = ""
-    is_scratch: bool = False
-
-
-@dataclass
-class UsedFacts:
-    """What the site uses on one node. It is also the question to another node.
-
-    packages: the versions of the files' packages.
-    workspaces: see mailha.check.used_files.Observation.
-    """
-
-    files: dict[str, UsedFile] = field(default_factory=dict)
-    packages: dict[str, str] = field(default_factory=dict)
-    workspaces: list[str] = field(default_factory=list)
-
-
-@dataclass
-class Reply:
-    """What a node has of the things that another node uses.
-
-    states: for each file, a digest, PRESENT or ABSENT.
-    packages: the versions of the packages that it has.
-    unwritable: see mailha.check.writing.
-    node, active: the node that replies, and the one that uses the files.
-    """
-
-    states: dict[str, str] = field(default_factory=dict)
-    packages: dict[str, str] = field(default_factory=dict)
-    unwritable: dict[str, str] = field(default_factory=dict)
-    node: str = ""
-    active: str = ""
 
 
 # The active node

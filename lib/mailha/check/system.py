@@ -3,9 +3,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Iterator, Sequence
+from typing import Iterator, Sequence
 
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import SystemFacts
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
@@ -13,23 +14,6 @@ from mailha.node import cloud_init, networkd
 from mailha.node.machine import Machine
 from mailha.site import kernel_modules
 from mailha.sync import hosts
-
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
-
-@dataclass
-class SystemFacts:
-    """The facts of one node.
-
-    networks: the files of systemd-networkd that would remove a floating address.
-    host_names: the names that cloud-init would remove from /etc/hosts.
-    modules: see kernel_modules.boot_problems().
-    """
-
-    networks: list[str] = field(default_factory=list)
-    host_names: list[str] = field(default_factory=list)
-    modules: dict[str, str] = field(default_factory=dict)
 
 
 def collect(machine: Machine, floating: Sequence[str]) -> SystemFacts:

@@ -7,39 +7,17 @@ import contextlib
 import hashlib
 import os
 import stat
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Iterator, Mapping
+from typing import Iterator, Mapping
 
 from mailha.alerts import delivery
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import WatchFacts
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
-from mailha.site.history import BackupResult, Failover
 from mailha.site.watch_settings import WatchSettings
-
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
-
-@dataclass
-class WatchFacts:
-    """The facts about mailha-watch.timer on one node.
-
-    faults: the reason and remedy for each setting that cannot work.
-    digest: a digest of the settings that must match on both nodes, excluding secrets; "" if the
-        release does not have these settings.
-    drill, failover, backup: the last ones that this node knows of.
-    served: when mail last flowed on this node.
-    """
-
-    faults: list[list[str]] = field(default_factory=list)
-    digest: str = ""
-    drill: float | None = None
-    failover: Failover | None = None
-    backup: BackupResult | None = None
-    served: float | None = None
 
 
 def collect(machine: Machine) -> WatchFacts:

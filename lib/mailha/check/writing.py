@@ -13,8 +13,9 @@ import json
 import os
 import stat
 import tempfile
-from typing import TYPE_CHECKING, Iterable, Iterator
+from typing import Iterable, Iterator
 
+from mailha.check.cluster import Situation
 from mailha.check.own_disks import OwnDisks
 from mailha.cluster.cib import Cib
 from mailha.common.errors import join_names, printable
@@ -22,9 +23,6 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
-
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
 
 DIRECTORIES = (
     "/var/lib",

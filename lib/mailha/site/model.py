@@ -293,6 +293,11 @@ def watchdog_of(running: Cib) -> tuple[str, str]:
     return "", ""
 
 
+def has_site(cib: Cib) -> bool:
+    """Return True if a cluster is configured to move a whole site."""
+    return any(resource.agent == contents.MOUNTS_AGENT for resource in all_resources(cib))
+
+
 def is_mta(resource: Resource) -> bool:
     """Return True if a resource runs the MTA."""
     return (

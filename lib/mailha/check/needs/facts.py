@@ -3,18 +3,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from itertools import permutations
-from typing import TYPE_CHECKING, Collection, Iterable, Iterator, Mapping
+from typing import Collection, Iterable, Iterator, Mapping
 
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import NeedsFacts
 from mailha.check.needs import (accounts, interfaces, locales, paths, programs, resolver, sources,
                                 sudo)
-from mailha.check.needs.accounts import AccountFacts
-from mailha.check.needs.interfaces import InterfaceFacts
-from mailha.check.needs.locales import LocaleFacts
-from mailha.check.needs.paths import PathFacts
-from mailha.check.needs.programs import ProgramFacts
-from mailha.check.needs.sudo import SudoAccount
 from mailha.check.settled_paths import SettledPaths
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import on_same_node
@@ -23,26 +19,6 @@ from mailha.findings.finding import Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
 from mailha.services import contents, records
-
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-
-
-@dataclass
-class NeedsFacts:
-    """The facts of one node. The interfaces are listed by resource.
-
-    paths, sudo_accounts: None in a pair without a site.
-    resolves: see resolver.collect().
-    """
-
-    interfaces: dict[str, InterfaceFacts] = field(default_factory=dict)
-    accounts: AccountFacts = field(default_factory=AccountFacts)
-    programs: ProgramFacts = field(default_factory=ProgramFacts)
-    paths: PathFacts | None = None
-    sudo_accounts: dict[str, SudoAccount] | None = None
-    resolves: bool | None = None
-    locales: LocaleFacts | None = None
 
 
 def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[str]

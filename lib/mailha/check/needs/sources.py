@@ -10,7 +10,6 @@ import stat
 from contextlib import suppress
 from typing import Collection, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
-from mailha.check.site import has_site
 from mailha.cluster import disks
 from mailha.cluster.cib import Cib, Resource
 from mailha.node.machine import Machine
@@ -18,6 +17,7 @@ from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site import address_move
 from mailha.site import units as site_units
+from mailha.site.model import has_site
 from mailha.site.packages import matcher
 from mailha.sync.node_identity import UNIT_DIRECTORY
 from mailha.sync.selection import select_site

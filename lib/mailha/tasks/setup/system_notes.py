@@ -7,6 +7,7 @@ from dataclasses import asdict
 from typing import Any, Sequence
 
 from mailha.check import system
+from mailha.check.fact_types import SystemFacts
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
@@ -16,7 +17,7 @@ from mailha.site.model import Pair
 def show(terminal: Terminal, pair: Pair) -> None:
     """Show each finding, and its remedy on a line of its own."""
     for node in pair.nodes:
-        facts = system.SystemFacts(**node.call(_collect, floating=pair.site.contents.floating))
+        facts = SystemFacts(**node.call(_collect, floating=pair.site.contents.floating))
         for finding in system.findings(node.name, facts):
             terminal.say(f"note: {finding.found}. {finding.why} As root on {node.name}:")
             terminal.line(f"  {finding.remedy}")

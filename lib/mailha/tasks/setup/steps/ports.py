@@ -7,6 +7,7 @@ from dataclasses import asdict
 from typing import Any
 
 from mailha.check import ports as port_check
+from mailha.check.fact_types import PortFacts
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.paths import MARKER
@@ -44,8 +45,7 @@ class CompareFirewalls(Uncommitted):
                 remarks.append(private_ports.close(self.pair, node, self.node, allowed))
         listed = self.site.contents.to_json()
         facts = {
-            node.name: port_check.PortFacts(**node.call(_facts, listed=listed))
-            for node in self.pair.nodes
+            node.name: PortFacts(**node.call(_facts, listed=listed)) for node in self.pair.nodes
         }
         remarks += [
             f"warning: {finding.found}; {finding.remedy}" for finding in port_check.compare(facts)
