@@ -3,7 +3,7 @@
 
 rules           the table of all facts and rules
 safety          asks the cluster and the other nodes, and applies the table
-node, collecting                    the facts about one node: mounts, units, versions, files
+node, fact_types, collecting        the facts about one node: mounts, units, versions, files
 cluster         the state of Pacemaker and Corosync, with the facts of all nodes
 services, outages, maintenance      resources that are not running, and why
 fencing, power, reboot              fencing devices
@@ -17,6 +17,9 @@ nodes, site, companions, postfix    differences between the nodes
 needs           interfaces, accounts and programs that the standby lacks
 requirements, standby               what setup has established, and a node has lost
 used_files, standby_files           the files that the running site uses, and the standby lacks
+scratch_files   those of these files that a service creates at its start
+linked_data     links on the mail disk that lead to the node's own disk
+settled_paths   the files that config-sync copies, or that may differ; the remedies for the others
 writing, own_disks                  whether each node can create files where a start writes
 next_start      whether the running services could start again
 reach           ports that the standby can no longer reach
