@@ -15,6 +15,7 @@ import os
 from typing import Callable, Iterable
 
 from mailha.agent.declaration import Call
+from mailha.agent.state_file import StateFile
 from mailha.common import errors
 from mailha.node.files import pack, resource_path
 from mailha.node.machine import Machine
@@ -30,6 +31,10 @@ VALIDATED_DIRECTORY = "/run/mailha/validated"
 
 INTERVAL = 300.0
 """Guarantee: a running resource is validated again after this many seconds."""
+
+DEEP_INTERVAL = 170.0
+"""INTERVAL for a monitor of depth 10. If that runs every two minutes, the frequent one stays cheap.
+"""
 
 CONFIRM_AFTER = 120.0
 """Seconds for which a refusal must last, because the administrator may be in the middle of an edit.
@@ -71,7 +76,7 @@ def validate_if_due(call: Call, machine: Machine) -> None:
         if machine.files.text(path):
             note_validation(call, machine)
             note_reload(call, machine)
-        elif age >= INTERVAL:
+        elif age >= (DEEP_INTERVAL if call.check_level >= 10 else INTERVAL):
             note_validation(call, machine)
             try:
                 find = functools.partial(findings, call, machine)
@@ -88,6 +93,12 @@ def note_validation(call: Call, machine: Machine, refusal: str = "") -> None:
         machine.files.write_atomic(path, os.fsencode(refusal))
     except errors.Failed as error:
         call.log.info(f"cannot record the validation: {error}")
+
+
+def forget(call: Call, machine: Machine) -> None:
+    """Remove the result of the last validation at a stop. A failure is only logged."""
+    if warning := StateFile(machine, VALIDATED_DIRECTORY, call.resource).clear():
+        call.log.warning(warning)
 
 
 def require_possible(call: Call, machine: Machine) -> None:

@@ -6,8 +6,9 @@ from __future__ import annotations
 import re
 import ssl
 import time
-from typing import Iterable, Iterator, Mapping
+from typing import Iterable, Iterator
 
+from mailha.check.cluster import Situation
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
@@ -46,11 +47,10 @@ def collect(machine: Machine, files: Iterable[str]) -> dict[str, float]:
     return expiries
 
 
-def find_problems(certificates: Mapping[str, Mapping[str, float]], now: float) -> Iterator[Finding]:
-    """Yield the certificates that have expired, expire soon, or differ between the nodes.
-
-    certificates: the result of collect(), by node.
-    """
+def find_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the certificates that have expired, expire soon, or differ between the nodes."""
+    certificates = {node: facts.certificates for node, facts in situation.facts.items()}
+    now = max(facts.time for facts in situation.facts.values())
     differing = [path for path in sorted({path for expiries in certificates.values()
                                           for path in expiries})
                  if len({expiries[path]

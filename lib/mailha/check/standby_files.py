@@ -18,38 +18,34 @@ import json
 import os
 import stat
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
-from typing import TYPE_CHECKING, Iterator
+from dataclasses import asdict
+from typing import Iterator
 
-from mailha.check import companions, used_files, writing
+from mailha.check import scratch_files, settled_paths, used_files, writing
+from mailha.check.cluster import Situation
+from mailha.check.fact_types import ABSENT, DATA, PRESENT, Reply, UsedFacts, UsedFile
+from mailha.check.node import Facts
 from mailha.check.own_disks import OwnDisks
-from mailha.check.site import has_site
+from mailha.check.settled_paths import SettledPaths
 from mailha.check.used_files import Observation
-from mailha.cluster.cib import Cib, all_resources
+from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.common.errors import join_names, printable
 from mailha.findings import catalog
-from mailha.findings.finding import WARNING, Finding
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.products.catalog import of_resource
-from mailha.services import contents, records
+from mailha.services import records
 from mailha.site import places
-from mailha.site.model import SYNC
+from mailha.site.model import has_site
 from mailha.site.packages import SITE, PackageDatabase
 from mailha.site.places import is_within
-from mailha.sync import pause, selection, settings, ssh
-from mailha.sync.selection import NOT_SELECTED, Selection
-
-if TYPE_CHECKING:
-    from mailha.check.cluster import Situation
-    from mailha.check.node import Facts
+from mailha.site.survey import POSTFIX_DIRECTORIES
+from mailha.sync import pause, ssh
 
 TIMEOUT = 10.0
 REPLY_TIMEOUT = 30.0
-
-ABSENT, PRESENT, DATA = "absent", "present", "data"
-"""The states of a path besides a digest. DATA is a directory of a product that holds files."""
 
 DIGESTED = 4 << 20
 """Of a larger file, only the size and this many bytes at each end are compared."""
@@ -58,56 +54,6 @@ MAX_DATA_DIRECTORIES = 1000
 
 _TABLE_SUFFIXES = (".db", ".lmdb", ".cdb")
 """Two builds of one table differ, so its source is compared."""
-
-_POSTFIX_DIRECTORIES = ("/var/lib/postfix", "/var/spool/postfix")
-"""The first has only caches. The agent and mailha.check.postfix see to the queue."""
-
-_UNLESS_LOCAL = f"if each node may have its own, add the path to {companions.ONE_NODE_FILE} on both"
-
-
-@dataclass
-class UsedFile:
-    """A file or directory on one of the active node's own disks.
-
-    user: the unit or the resource that uses it.
-    state: a digest, PRESENT or DATA.
-    package: the package that has installed it, or "".
-    """
-
-    user: str
-    is_written: bool
-    state: str = PRESENT
-    package: str = ""
-
-
-@dataclass
-class UsedFacts:
-    """What the site uses on one node. It is also the question to another node.
-
-    packages: the versions of the files' packages.
-    workspaces: see mailha.check.used_files.Observation.
-    """
-
-    files: dict[str, UsedFile] = field(default_factory=dict)
-    packages: dict[str, str] = field(default_factory=dict)
-    workspaces: list[str] = field(default_factory=list)
-
-
-@dataclass
-class Reply:
-    """What a node has of the things that another node uses.
-
-    states: for each file, a digest, PRESENT or ABSENT.
-    packages: the versions of the packages that it has.
-    unwritable: see mailha.check.writing.
-    node, active: the node that replies, and the one that uses the files.
-    """
-
-    states: dict[str, str] = field(default_factory=dict)
-    packages: dict[str, str] = field(default_factory=dict)
-    unwritable: dict[str, str] = field(default_factory=dict)
-    node: str = ""
-    active: str = ""
 
 
 # The active node
@@ -138,6 +84,7 @@ def collect(machine: Machine, cib: Cib) -> UsedFacts:
 
     reply = machine.children.bounded(compare_used_files, timeout=TIMEOUT)
     facts = documents.load(UsedFacts, json.loads(reply))
+    _mark_scratch(machine, facts.files)
     names = {file.package for file in facts.files.values() if file.package}
     facts.packages = pause.versions(machine, sorted(names))
     facts.workspaces = sorted(observation.workspaces)
@@ -162,6 +109,16 @@ def _look_up_packages(machine: Machine, observation: Observation) -> None:
     used_files.save(machine, observation)
 
 
+def _mark_scratch(machine: Machine, files: dict[str, UsedFile]) -> None:
+    users = {}
+    for path, file in files.items():
+        if file.is_written and file.state != DATA and file.user != used_files.PACEMAKER:
+            users[path] = file.user
+    with suppress(errors.Failed):  # then they count as data
+        for path in scratch_files.find(machine, users):
+            files[path].is_scratch = True
+
+
 def _data_directories(machine: Machine, cib: Cib) -> dict[str, str]:
     """Return the directories whose files are open too briefly to be seen, with their resource."""
     directories = {}
@@ -181,22 +138,14 @@ def _has_files(machine: Machine, directory: str) -> bool:
 
 def _without_settled(machine: Machine, cib: Cib, files: dict[str, UsedFile]) -> dict[str, UsedFile]:
     """Leave out what config-sync copies, and what its rules or the administrator keep local."""
-    local = [*_POSTFIX_DIRECTORIES, *companions.read_one_node_list(machine)]
-    if machine.files.exists(contents.FILE):
-        site = contents.read(machine)
-        local += itertools.chain(site.machine, *site.local.values())
-    local = [path for path in local if path.startswith("/")]
-    selections = []
-    for resource in all_resources(cib):
-        if resource.agent == SYNC:
-            with suppress(errors.MailhaError):  # it does not run here, so it copies nothing
-                sender = settings.read(machine, resource.identifier)
-                selections.append(selection.select(machine, sender))
-    selections = selections or [Selection([])]
+    settled = SettledPaths(machine, cib)
     unsettled = {}
     for path, file in files.items():
-        is_unselected = all(rules.why_not(path) == NOT_SELECTED for rules in selections)
-        if is_unselected and file.state != ABSENT and not is_within(path, local):
+        if (
+            file.state != ABSENT
+            and path not in settled
+            and not is_within(path, POSTFIX_DIRECTORIES)
+        ):
             unsettled[path] = file
     return unsettled
 
@@ -306,16 +255,30 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             continue
         files = _without_reported(facts, facts.used.files)
         replies = [reply for reply in situation.replies if reply.active == active]
-        yield from _local_data(files, replies or [Reply()], active)
+        yield from _local_data(situation.cib, files, replies or [Reply()], active)
         for reply in replies:
-            if not _is_updating(facts, situation.facts[reply.node]):
-                yield from _lacking(situation.cib, files, facts.used.packages, reply)
+            standby = situation.facts[reply.node]
+            if not _is_updating(facts, standby):
+                reported = _missing_programs(facts, standby) if situation.is_pair else set()
+                others = {path: file for path, file in files.items() if path not in reported}
+                yield from _lacking(situation.cib, others, facts.used.packages, reply)
 
 
 def _without_reported(facts: Facts, files: dict[str, UsedFile]) -> dict[str, UsedFile]:
     """Leave out the files that other rules compare in a better way."""
-    compared = [*facts.site.directories, *facts.files, *filter(None, [facts.logins.sasldb])]
+    compared = [*facts.site.directories, *facts.files, *facts.linked_data.values()]
+    if facts.logins.sasldb:
+        compared.append(facts.logins.sasldb)
+    if facts.needs and facts.needs.paths:
+        compared += facts.needs.paths.digests
     return {path: file for path, file in files.items() if not is_within(path, compared)}
+
+
+def _missing_programs(active: Facts, standby: Facts) -> set[str]:
+    """Return the programs that mailha.check.needs.programs reports."""
+    if not active.needs or not standby.needs:
+        return set()
+    return set(active.needs.programs.present).intersection(standby.needs.programs.missing)
 
 
 def _is_updating(active: Facts, standby: Facts) -> bool:
@@ -328,28 +291,31 @@ def _is_updating(active: Facts, standby: Facts) -> bool:
     )
 
 
-def _local_data(files: dict[str, UsedFile], replies: list[Reply], active: str) -> Iterator[Finding]:
+def _local_data(
+    cib: Cib, files: dict[str, UsedFile], replies: list[Reply], active: str
+) -> Iterator[Finding]:
     """Yield the files that the site writes. Without a reply, they cannot count as the same."""
     by_user: dict[str, list[str]] = {}
     for path, file in sorted(files.items()):
         if file.is_written and any(reply.states.get(path) != file.state for reply in replies):
             by_user.setdefault(file.user, []).append(path)
+    move = "stop the service, and move the data to the mail disk"
+    remedy = f"{move}; {settled_paths.how_to_keep(cib)}"
     for user, paths in by_user.items():
-        yield Finding(
-            catalog.SITE_DATA,
-            WARNING,
-            printable(f"{_describe(user)} writes to {join_names(paths)} on {active}'s own disk"),
-            "After a failover, this data is missing or out of date.",
-            f"stop the service, and move the data to the mail disk; {_UNLESS_LOCAL}",
-            active,
-        )
+        text = printable(f"{_describe(user)} writes to {join_names(paths)} on {active}'s own disk")
+        if all(files[path].is_scratch for path in paths):
+            why = "It has created that at its start, so it can start without it after a failover."
+            yield Finding(catalog.SITE_FILE, NOTE, text, why, remedy, active)
+        else:
+            why = "After a failover, this data is missing or out of date."
+            yield Finding(catalog.SITE_DATA, WARNING, text, why, remedy, active)
 
 
 def _lacking(
     cib: Cib, files: dict[str, UsedFile], packages: dict[str, str], reply: Reply
 ) -> Iterator[Finding]:
     """Yield the files that the site reads, and that a node lacks or has in another version."""
-    copy = f"copy it from {reply.active}, and let config-sync keep it equal; {_UNLESS_LOCAL}"
+    copy = settled_paths.how_to_copy(cib, reply.active)
     groups: dict[tuple[str, str, str], list[str]] = {}
     for path, file in sorted(files.items()):
         state = reply.states.get(path, file.state)

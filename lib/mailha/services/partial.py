@@ -18,7 +18,7 @@ from mailha.agent.declaration import Call
 from mailha.agent.state_file import StateFile
 from mailha.cluster import last_node, pacemaker
 from mailha.common import errors
-from mailha.node.cgroups import default_path
+from mailha.node import deferral_unit
 from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.node.paths import DiskTimedOut
@@ -62,9 +62,6 @@ STAND_BY_FOR = 366 * 86400.0
 
 RECALLED_DIRECTORY = "/run/mailha/recalled"
 """Has a file for each resource whose ban from this node was lifted, because no node was left."""
-
-DEFERRAL_UNIT = "mailha-deferral.service"
-DEFERRAL_TIMEOUT = 15.0
 
 
 class Exited(errors.Failed):
@@ -126,6 +123,22 @@ def requests_deferral(machine: Machine) -> bool:
     return any(state.defers for state in of_all_resources(machine).values())
 
 
+def require_deferral(call: Call, machine: Machine) -> None:
+    """Raise errors.Failed if an MTA must not start, because it would not defer the mail.
+
+    Other servers then keep their mail, and try again.
+    """
+    if not requests_deferral(machine):
+        return
+    try:
+        deferral_unit.start(machine, max(1.0, call.time_left() / 4))
+    except errors.Failed as error:
+        raise errors.Failed(
+            f"mail for a missing service could bounce: {error.reason}",
+            remedy=f"see 'journalctl -u {deferral_unit.NAME}'",
+        ) from None
+
+
 def forget(call: Call, machine: Machine) -> None:
     """End the state at a stop, and tell the other nodes what did not start here. Never raises.
 
@@ -138,9 +151,9 @@ def forget(call: Call, machine: Machine) -> None:
             name = TRIED_ATTRIBUTE + call.resource
             pacemaker.set_attribute(machine, name, value, ATTRIBUTE_TIMEOUT)
     _probation(call, machine).reset()
-    for directory in (DIRECTORY, next_start.VALIDATED_DIRECTORY):
-        if warning := StateFile(machine, directory, call.resource).clear():
-            call.log.warning(warning)
+    next_start.forget(call, machine)
+    if warning := StateFile(machine, DIRECTORY, call.resource).clear():
+        call.log.warning(warning)
 
 
 def _probation(call: Call, machine: Machine) -> FaultTimer:
@@ -174,13 +187,21 @@ class Shortfall:
     missing: see State.
     is_retry: True in a monitor. The resource is active already, so no other node is asked for.
     earlier: the state to add to.
+    retried: the services that were missing before a monitor's attempt.
     """
 
     def __init__(
-        self, call: Call, machine: Machine, *, is_retry: bool = False, earlier: State | None = None
+        self,
+        call: Call,
+        machine: Machine,
+        *,
+        is_retry: bool = False,
+        earlier: State | None = None,
+        retried: Collection[str] = (),
     ) -> None:
         self.missing = dict(earlier.missing) if earlier else {}
         self.is_retry = is_retry
+        self.retried = retried
         self._call = call
         self._machine = machine
         self._defers = earlier is not None and earlier.defers
@@ -245,6 +266,11 @@ class Shortfall:
             self.add(service, error.cause if isinstance(error, Exited) else str(error))
         return True
 
+    def require_safe_launch(self, service: Service) -> None:
+        """Raise errors.Failed if the service must not run while others are missing."""
+        if service.is_mta:
+            require_deferral(self._call, self._machine)
+
     def add(self, service: Service, reason: str) -> None:
         """Go on without a service. Raises errors.Failed."""
         if service.name in self.missing:
@@ -286,12 +312,13 @@ class Shortfall:
         return state
 
     def _begin_deferral(self) -> None:
-        """A command that delivers, or a server that runs only for a moment, could return mail."""
-        machine = self._machine
+        """A command that delivers, or a server that runs only for a moment, could return mail.
+
+        After a failure, a running MTA is left alone, and each attempt of a monitor tries again.
+        """
         try:
-            if not machine.cgroups.populated(default_path(DEFERRAL_UNIT)):
-                timeout = max(1.0, min(DEFERRAL_TIMEOUT, self._call.time_left() / 4))
-                machine.children.run(["systemctl", "start", DEFERRAL_UNIT], timeout=timeout)
+            if not deferral_unit.is_running(self._machine):
+                deferral_unit.start(self._machine, max(1.0, self._call.time_left() / 4))
         except errors.Failed as error:
             self._call.log.warning(f"mail for a missing service may bounce: {error.reason}")
 
@@ -370,9 +397,10 @@ def _retry(
     lock = None
     try:
         lock = records.lock(machine, call.resource, timeout=0)
-        if not read(machine, call.resource).missing:
+        missing = read(machine, call.resource).missing
+        if not missing:
             return State()  # a start or stop by hand has come first
-        shortfall = Shortfall(call, machine, is_retry=True)
+        shortfall = Shortfall(call, machine, is_retry=True, retried=missing)
         retry(shortfall, machine.clock.monotonic() + call.time_left() * SHARE_OF_RETRY)
         return shortfall.save()
     except errors.MailhaError as error:

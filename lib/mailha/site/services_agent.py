@@ -55,9 +55,6 @@ Backups and certbot stop a service for a moment.
 RECOVER_AFTER = 120.0
 """Seconds for which a mail server or MTA may be down before Pacemaker must recover it."""
 
-STUCK_AFTER = 60.0
-"""Seconds after which a missing unit that runs without its sockets is started again."""
-
 KILL_AFTER = 90.0
 """How long the units are given to stop, in seconds. This matches systemd's default."""
 
@@ -114,6 +111,8 @@ def _start(call: Call, machine: Machine, shortfall: Shortfall) -> None:
         docker.prepare(call, machine, site)
     records.write(machine, Group(call.resource, SYSTEMD, [
         Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
+    if part == MTA and _goes_on_without_mta(call, machine, shortfall, units):
+        return
     # systemd honours After=docker.service only if Docker's job is already queued.
     names = sorted((unit.name for unit in units), key=lambda name: name not in engine.OWN_UNITS)
     _systemctl(call, machine, "reset-failed", names)
@@ -143,6 +142,18 @@ def _start(call: Call, machine: Machine, shortfall: Shortfall) -> None:
             if not shortfall.is_last_node(names):
                 raise
             call.log.warning(str(error))        # the monitor starts the container again
+
+
+def _goes_on_without_mta(call: Call, machine: Machine, shortfall: Shortfall,
+                         units: Sequence[SiteUnit]) -> bool:
+    """Return True if the monitor must start the MTA, because it could bounce mail now."""
+    try:
+        partial.require_deferral(call, machine)
+    except errors.Failed as error:
+        if not shortfall.accept([_service(unit.name, MTA) for unit in units], error):
+            raise
+        return True
+    return False
 
 
 def _service(unit: str, part: str) -> Service:
@@ -378,7 +389,8 @@ def _review_missing_units(call: Call, machine: Machine, units: Sequence[SiteUnit
     for unit in units:
         if unit.name in state.missing and (unit.name in down or not unit.listens_on_any(sockets)):
             shortfall.add(_service(unit.name, call.parameters["part"]), state.missing[unit.name])
-    is_due = machine.clock.monotonic() - state.tried_at >= STUCK_AFTER
+    # A unit that has had the time to open its sockets opens them only at another start.
+    is_due = machine.clock.monotonic() - state.tried_at >= READY_TIMEOUT
     if is_due and not _is_updating(machine):
         # A restart of Docker would end the containers that work.
         active = machine.systemd.active(list(shortfall.missing), timeout=call.time_left() / 4)
@@ -411,6 +423,8 @@ def _restart_dead_units(call: Call, machine: Machine, units: Sequence[SiteUnit])
             to_restart.append(unit)
     names = [unit.name for unit in to_restart]
     if names and not updating.is_announced(call, machine):      # a pause may just have begun
+        if call.parameters["part"] == MTA:
+            partial.require_deferral(call, machine)
         call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; restarting")
         _systemctl(call, machine, "reset-failed", names)
         _systemctl(call, machine, "restart", names)

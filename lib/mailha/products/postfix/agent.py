@@ -151,7 +151,7 @@ class Postfix(MailServer):
 
     def _group(self, unit: str, local_queue: str, listens: Sequence[Listening] = ()) -> Group:
         return Group(self.call.resource, SYSTEMD, [Service(
-            "postfix", unit, touches_data=True, leader="master", listens=listens,
+            "postfix", unit, touches_data=True, is_mta=True, leader="master", listens=listens,
             ready_when_active=True)], mount_points=[local_queue])
 
 
@@ -161,6 +161,8 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         if not os.geteuid() and machine.systemd.running():
             Postfix(call, machine).validate()
     except errors.MailhaError as error:
+        if isinstance(error, ChildFailed) and error.command[0] == "postconf" and error.exit_code:
+            error.is_lasting = True     # it cannot parse main.cf or master.cf
         yield error
 
 
