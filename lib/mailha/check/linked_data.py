@@ -28,8 +28,8 @@ MAX_LINKS = 5
 TIMEOUT = 10.0
 
 
-def collect(machine: Machine, cib: Cib) -> dict[str, str]:
-    """Return some of these links, each with its target. Raises errors.Failed."""
+def mounted_directories(machine: Machine, cib: Cib) -> list[str]:
+    """Return where the cluster has mounted a mail disk on this node. Raises errors.Failed."""
     named = [*contents.directories(machine)]
     named += [disk.value("directory") for disk in disks.filesystems(cib)]
     locations = paths.locate_each(machine, list(filter(os.path.isabs, named)), TIMEOUT)
@@ -39,9 +39,15 @@ def collect(machine: Machine, cib: Cib) -> dict[str, str]:
         is_system_disk = mount.device == table.find("/").device
         if mount.mount_point == path and mounts.is_local(mount) and not is_system_disk:
             mounted.append(path)
+    return mounted
+
+
+def collect(machine: Machine, cib: Cib) -> dict[str, str]:
+    """Return some of these links, each with its target. Raises errors.Failed."""
+    mounted = mounted_directories(machine, cib)
 
     def search_mail_disks() -> bytes:
-        links = list(data_links.find(machine, table, mounted).items())
+        links = list(data_links.find(machine, mounts.mounts(machine), mounted).items())
         if links:
             settled = SettledPaths(machine, cib)
             links = [(link, target) for link, target in links if target not in settled]

@@ -118,6 +118,7 @@ class Facts:
     promotion: see mailha.check.drbd_promotion.
     hidden_mail: see mailha.check.hidden_mail.
     linked_data: see mailha.check.linked_data.
+    lost_owners: see mailha.check.owners.
     addresses: all addresses of the node.
     sources: the fixed addresses from which it reaches the Internet.
     neighbours: the services outside the cluster (see mailha.check.companions), None if unknown.
@@ -165,6 +166,7 @@ class Facts:
     promotion: PromotionFacts = field(default_factory=PromotionFacts)
     hidden_mail: list[str] = field(default_factory=list)
     linked_data: dict[str, str] = field(default_factory=dict)
+    lost_owners: dict[str, int] = field(default_factory=dict)
     addresses: list[str] = field(default_factory=list)
     sources: list[str] = field(default_factory=list)
     certificates: dict[str, float] = field(default_factory=dict)

@@ -38,6 +38,7 @@ from mailha.check import (
     next_start,
     nodes,
     orphans,
+    owners,
     ports,
     postfix,
     power,
@@ -244,6 +245,7 @@ TABLE = (
     Rule("promotion", _promotion, drbd_promotion.find_problems),
     Rule("hidden_mail", _of_cluster(hidden_mail.collect), hidden_mail.find_problems),
     Rule("linked_data", _of_cluster(linked_data.collect), linked_data.find_problems),
+    Rule("lost_owners", _of_cluster(owners.collect), owners.find_problems),
     Rule("mailboxes", _mailboxes, mailboxes.find_problems),
 )
 

@@ -27,6 +27,9 @@ MAX_DEPTH = 5
 
 MAX_DIRECTORIES, MAX_NAMES, MAX_NAMES_IN_DIRECTORY = 1000, 100_000, 2000
 
+FEW_FILES = 50
+"""A directory with more files holds messages or tables."""
+
 FIRST_USER = 1000
 """A lower uid is root or a service."""
 
@@ -49,6 +52,15 @@ class _Directory(NamedTuple):
     owner: int
 
 
+class _Listing(NamedTuple):
+    """How many names of a directory were read, and which. A subdirectory has its identity."""
+
+    size: int
+    links: list[str]
+    files: list[str]
+    subdirectories: dict[str, tuple[int, int]]
+
+
 def find(machine: Machine, table: MountTable, directories: list[str]) -> dict[str, str]:
     """Return the links that leave the disks of these directories, each with its target.
 
@@ -58,15 +70,32 @@ def find(machine: Machine, table: MountTable, directories: list[str]) -> dict[st
     """
     devices = {table.find(directory).device for directory in directories}
     targets = {}
-    for link, owner in _links(machine, table, directories):
-        target = _target(machine, table, link, owner)
-        if target and table.find(target).device not in devices and _is_data(machine, table, target):
-            targets[link] = target
+    for directory, listing in _walk(machine, table, directories):
+        for name in listing.links:
+            link = f"{directory.path}/{name}"
+            target = _target(machine, table, link, directory.owner)
+            is_outside = target and table.find(target).device not in devices
+            if is_outside and _is_data(machine, table, target):
+                targets[link] = target
     return dict(sorted(targets.items()))
 
 
-def _links(machine: Machine, table: MountTable, tops: list[str]) -> Iterator[tuple[str, int]]:
-    """Yield the links in the first levels, each with the owner of its mount point."""
+def first_paths(machine: Machine, table: MountTable, tops: list[str]) -> Iterator[tuple[str, int]]:
+    """Yield the directories of the search, and their files if these are few.
+
+    Each comes with the owner of its mount point. Call it in a child, as find().
+    """
+    for directory, listing in _walk(machine, table, tops):
+        yield directory.path, directory.owner
+        if len(listing.files) <= FEW_FILES:
+            for name in listing.files:
+                yield f"{directory.path}/{name}", directory.owner
+
+
+def _walk(
+    machine: Machine, table: MountTable, tops: list[str]
+) -> Iterator[tuple[_Directory, _Listing]]:
+    """Yield the directories in the first levels."""
     pending: list[_Directory] = []
     for top in tops:
         with suppress(FileNotFoundError):  # it is being unmounted
@@ -79,13 +108,13 @@ def _links(machine: Machine, table: MountTable, tops: list[str]) -> Iterator[tup
         if directory.identity in seen:
             continue
         seen.add(directory.identity)
-        count, links, subdirectories = _read(machine, directory, mount_points)
-        names_read += count
+        listing = _read(machine, directory, mount_points)
+        subdirectories = listing.subdirectories
+        names_read += listing.size
         # The links in a container's image or a copy of a system refer to another root.
         if directory.depth and {"etc", "usr"} <= subdirectories.keys():
             continue
-        for name in links:
-            yield f"{directory.path}/{name}", directory.owner
+        yield directory, listing
         if directory.depth + 1 < MAX_DEPTH:
             crowd, depth = directory.crowd * len(subdirectories), directory.depth + 1
             for name, identity in subdirectories.items():
@@ -93,12 +122,9 @@ def _links(machine: Machine, table: MountTable, tops: list[str]) -> Iterator[tup
                 heapq.heappush(pending, _Directory(crowd, depth, path, identity, directory.owner))
 
 
-def _read(
-    machine: Machine, directory: _Directory, mount_points: frozenset[str]
-) -> tuple[int, list[str], dict[str, tuple[int, int]]]:
-    """Return how many names were read, the links, and the identity of each subdirectory."""
+def _read(machine: Machine, directory: _Directory, mount_points: frozenset[str]) -> _Listing:
     entries: list[os.DirEntry[str]] = []
-    links, subdirectories = [], {}
+    links, files, subdirectories = [], [], {}
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
     with suppress(OSError):  # it has just been removed
         descriptor = os.open(machine.root + directory.path, flags)
@@ -112,12 +138,14 @@ def _read(
                     continue
                 if entry.is_symlink():
                     links.append(entry.name)
+                elif entry.is_file(follow_symlinks=False):
+                    files.append(entry.name)
                 elif entry.is_dir(follow_symlinks=False):
                     with suppress(FileNotFoundError):
                         subdirectories[entry.name] = _identity(entry.stat(follow_symlinks=False))
         finally:
             os.close(descriptor)
-    return len(entries), links, subdirectories
+    return _Listing(len(entries), links, files, subdirectories)
 
 
 def _identity(status: os.stat_result) -> tuple[int, int]:
