@@ -20,6 +20,7 @@ used_files, standby_files           the files that the running site uses, and th
 scratch_files   those of these files that a service creates at its start
 linked_data     links on the mail disk that lead to the node's own disk
 owners          data on the mail disk that a running service has lost to another owner
+listeners       a program on the standby that holds a port of a site without a site list
 settled_paths   the files that config-sync copies, or that may differ; the remedies for the others
 writing, own_disks                  whether each node can create files where a start writes
 next_start      whether the running services could start again

@@ -119,14 +119,24 @@ class Reply:
     states: for each file, a digest, PRESENT or ABSENT.
     packages: the versions of the packages that it has.
     unwritable: see mailha.check.writing.
+    damaged: its missing or changed programs of these packages.
     node, active: the node that replies, and the one that uses the files.
     """
 
     states: dict[str, str] = field(default_factory=dict)
     packages: dict[str, str] = field(default_factory=dict)
     unwritable: dict[str, str] = field(default_factory=dict)
+    damaged: dict[str, UsedFile] = field(default_factory=dict)
     node: str = ""
     active: str = ""
+
+
+@dataclass
+class ListenerFacts:
+    """The TCP sockets of each unit: of those that the cluster runs here, and of the others."""
+
+    of_site: dict[str, list[str]] = field(default_factory=dict)
+    of_others: dict[str, list[str]] = field(default_factory=dict)
 
 
 @dataclass

@@ -12,9 +12,9 @@ from dataclasses import asdict, dataclass, field
 
 from mailha.check.companions import CompanionFacts
 from mailha.check.disk_access import DiskAccess
-from mailha.check.fact_types import (ClientFacts, Logins, NeedsFacts, PortFacts, PromotionFacts,
-                                     SelinuxFacts, SiteFacts, StartProblem, SystemFacts, UsedFacts,
-                                     WaitingMail, WatchFacts)
+from mailha.check.fact_types import (ClientFacts, ListenerFacts, Logins, NeedsFacts, PortFacts,
+                                     PromotionFacts, SelinuxFacts, SiteFacts, StartProblem,
+                                     SystemFacts, UsedFacts, WaitingMail, WatchFacts)
 from mailha.check.sbd import SbdFacts
 from mailha.cluster import disks
 from mailha.cluster.cib import Cib, Resource, all_resources
@@ -139,6 +139,7 @@ class Facts:
     needs: see mailha.check.needs; None if the release does not report them.
     next_start: see mailha.check.next_start.
     used: see mailha.check.standby_files; None if the release does not report it.
+    listeners: see mailha.check.listeners.
     unwritable: see mailha.check.writing.
     clients: see mailha.check.clients.
     temporary_rules: see mailha.check.firewalld.
@@ -198,6 +199,7 @@ class Facts:
     outdated: dict[str, Outdated] = field(default_factory=dict)
     next_start: list[StartProblem] = field(default_factory=list)
     used: UsedFacts | None = None
+    listeners: ListenerFacts = field(default_factory=ListenerFacts)
     unwritable: dict[str, str] = field(default_factory=dict)
     reach: Reach = field(default_factory=Reach)
     banned: list[str] = field(default_factory=list)

@@ -58,7 +58,7 @@ def _is_updating(used: SiteFacts, present: SiteFacts) -> bool:
 def compare(used: SiteFacts, present: SiteFacts, active: str, standby: str) -> Iterator[Finding]:
     """Yield the differences. used, present: the facts of the active node and of the standby."""
     yield from _packages(used, present, active, standby)
-    yield from _taken_ports(used, present, standby)
+    yield from find_taken_ports(used.sockets, present.sockets, standby)
     if present.outside:
         text = f"{standby} runs {join_names(present.outside)} outside the cluster"
         why = "On the standby it works on empty or old data, and its jobs run twice."
@@ -92,9 +92,12 @@ def _name_packages(names: Collection[str]) -> str:
     return f"the package{'s' if len(names) > 1 else ''} {join_names(sorted(names))}"
 
 
-def _taken_ports(used: SiteFacts, present: SiteFacts, standby: str) -> Iterator[Finding]:
-    needed = list(chain.from_iterable(used.sockets.values()))
-    for unit, sockets in present.sockets.items():
+def find_taken_ports(
+    of_site: dict[str, list[str]], of_standby: dict[str, list[str]], standby: str
+) -> Iterator[Finding]:
+    """Yield the standby's units that hold a port of the site. Each unit has its TCP sockets."""
+    needed = list(chain.from_iterable(of_site.values()))
+    for unit, sockets in of_standby.items():
         ports = set()
         for first, second in product(needed, sockets):
             if _collide(first, second):

@@ -92,7 +92,7 @@ class Observation:
 def observe(machine: Machine, cib: Cib) -> Observation:
     """Look at the site's processes, and update the record. Raises errors.Failed."""
     observation = documents.read(machine, RECORD, Observation) or Observation()
-    patterns = _unit_patterns(machine, cib)
+    patterns = unit_patterns(machine, cib)
     if not patterns:
         return Observation()
 
@@ -128,7 +128,7 @@ def members(cib: Cib) -> list[Resource]:
     return [resource for resource in movable if resource.identifier in names]
 
 
-def _unit_patterns(machine: Machine, cib: Cib) -> list[str]:
+def unit_patterns(machine: Machine, cib: Cib) -> list[str]:
     """Return patterns for the units that the cluster runs here for the mail."""
     names = []
     recorded = records.services_of_others(machine, "")
