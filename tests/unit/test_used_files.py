@@ -28,6 +28,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.services import contents, records
 from mailha.services.contents import Contents
+from mailha.site.packages import PackageDatabase
 from mailha.sync import ssh
 from mailha.sync.settings import SyncSettings
 
@@ -289,6 +290,49 @@ def test_standby_needs_the_files_of_packages(pair, version, remedy):
     pair.alice.remove(PLUGIN)
     pair.alice.has_version(version)
     assert [(finding.remedy, finding.node) for finding in pair.findings()] == [(remedy, "alice")]
+
+
+HELPER = "/usr/lib/postfix/helper"
+
+
+def with_helper(pair):
+    """The package of an open file has a program that runs only for moments, and a manual."""
+    pair.bob.start("postfix", reads=[PLUGIN])
+    for node in pair.bob, pair.alice:
+        paths = [PLUGIN, HELPER, "/usr/share/man/helper.8"]
+        node.put("/var/lib/dpkg/info/postfix-pcre.list", "\n".join(paths))
+        for path in paths:
+            node.put(path)
+
+
+def test_standby_needs_the_other_programs_of_a_used_package(pair):
+    with_helper(pair)
+    pair.alice.remove("/usr/share/man/helper.8")
+    assert not pair.findings()
+    pair.alice.remove(HELPER)
+    [finding] = findings = pair.findings()
+    assert finding.found == f"alice lacks {HELPER}, which the package postfix-pcre uses"
+    assert finding.remedy == "reinstall the package postfix-pcre"
+    assert_in_doubt(findings)
+    pair.alice.put(HELPER)
+    assert not pair.findings()
+
+
+def test_changed_program_counts_unless_both_nodes_have_the_change(pair, monkeypatch):
+    with_helper(pair)
+    monkeypatch.setattr(PackageDatabase, "is_modified", lambda _, path, status: status.st_size > 0)
+    pair.alice.put(HELPER, "patched")
+    [text] = pair.texts()
+    assert text.startswith(f"alice has another version of {HELPER}")
+    pair.bob.put(HELPER, "patched")
+    assert not pair.findings()
+
+
+def test_program_that_both_nodes_lack_is_not_needed(pair):
+    with_helper(pair)
+    for node in pair.bob, pair.alice:
+        node.remove(HELPER)
+    assert not pair.findings()
 
 
 def test_missing_program_is_no_second_finding(pair):

@@ -3,8 +3,8 @@
 
 It may lie on the mail disk or a file server, be a log or a temporary file, belong to the operating
 system, or be copied by config-sync. Any other file must be the same on the standby; a package's
-file must only exist there. The standby cannot know these files, so `mailha check` asks it about
-them when it has the active node's facts.
+file must be undamaged there, and so must that package's other programs. The standby cannot know
+these files, so `mailha check` asks it about them when it has the active node's facts.
 
 The rules are silent about what the administrator has left to one node, and about differences
 during an update.
@@ -51,6 +51,7 @@ DIGESTED = 4 << 20
 """Of a larger file, only the size and this many bytes at each end are compared."""
 
 MAX_DATA_DIRECTORIES = 1000
+MAX_DAMAGED = 200
 
 _TABLE_SUFFIXES = (".db", ".lmdb", ".cdb")
 """Two builds of one table differ, so its source is compared."""
@@ -192,7 +193,49 @@ def answer(machine: Machine, cib: Cib, used: UsedFacts) -> Reply:
 
     states = json.loads(machine.children.bounded(compare_used_files, timeout=TIMEOUT))
     unwritable = writing.find_unwritable(machine, cib, [*writing.DIRECTORIES, *used.workspaces])
-    return Reply(states, pause.versions(machine, list(used.packages)), unwritable)
+    versions = pause.versions(machine, list(used.packages))
+    same = {name for name, version in versions.items() if used.packages.get(name) == version}
+    return Reply(states, versions, unwritable, _damaged_programs(machine, cib, same))
+
+
+def _damaged_programs(machine: Machine, cib: Cib, packages: set[str]) -> dict[str, UsedFile]:
+    """Return the programs and libraries that are not as these packages have installed them.
+
+    Many are open only for a moment, or only at a start. Raises errors.Failed.
+    """
+    if not packages:
+        return {}
+    database = PackageDatabase(machine)
+
+    def verify_packages() -> bytes:
+        own = OwnDisks(machine, cib)
+        damaged = UsedFacts()
+        for path, owners in database.owners.items():
+            package = owners[0].partition(":")[0]
+            if package not in packages or len(owners) > 1:  # a common directory, or a diversion
+                continue
+            if len(damaged.files) < MAX_DAMAGED and _is_damaged(machine, own, database, path):
+                file = UsedFile(f"the package {package}", is_written=False)
+                file.state = _state(machine, own, path, file)
+                file.package = package
+                damaged.files[path] = file
+        return json.dumps(asdict(damaged)).encode()
+
+    reply = machine.children.bounded(verify_packages, timeout=TIMEOUT)
+    return documents.load(UsedFacts, json.loads(reply)).files
+
+
+def _is_damaged(machine: Machine, own: OwnDisks, database: PackageDatabase, path: str) -> bool:
+    # A small system omits manuals and translations.
+    if not is_within(path, ["/usr", "/opt"]) or is_within(path, ["/usr/share"]):
+        return False
+    real = own.resolve(path)
+    if not real or places.is_generated(path):
+        return False
+    try:
+        return real == path and database.is_modified(path, os.lstat(machine.root + path))
+    except (FileNotFoundError, NotADirectoryError):
+        return True
 
 
 def parse_question(text: str) -> UsedFacts:
@@ -215,6 +258,7 @@ def ask(machine: Machine, situation: Situation, unknown: list[str]) -> list[Repl
         if is_reachable and situation.facts[node].used is not None:
             try:
                 reply = _reply_of(machine, situation, node, used)
+                _keep_differences(machine, situation, active, reply.damaged)
             except (errors.MailhaError, OSError) as error:
                 unknown.append(f"whether {node} has the files that the site uses: {error}")
             else:
@@ -222,6 +266,18 @@ def ask(machine: Machine, situation: Situation, unknown: list[str]) -> list[Repl
                 reply.active = active
                 replies.append(reply)
     return replies
+
+
+def _keep_differences(
+    machine: Machine, situation: Situation, active: str, damaged: dict[str, UsedFile]
+) -> None:
+    """Drop the programs that the active node lacks too, or has changed in the same way."""
+    if not damaged:
+        return
+    question = UsedFacts({path: UsedFile("", is_written=False) for path in damaged})
+    for path, state in _reply_of(machine, situation, active, question).states.items():
+        if path in damaged and state in (ABSENT, damaged[path].state):
+            del damaged[path]
 
 
 def _serving_nodes(situation: Situation) -> set[str]:
@@ -261,7 +317,10 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             if not _is_updating(facts, standby):
                 reported = _missing_programs(facts, standby) if situation.is_pair else set()
                 others = {path: file for path, file in files.items() if path not in reported}
-                yield from _lacking(situation.cib, others, facts.used.packages, reply)
+                # Another rule compares the patches that a site list lacks.
+                reported.update(facts.site.files)
+                damaged = {path: reply.damaged[path] for path in reply.damaged.keys() - reported}
+                yield from _lacking(situation.cib, others, facts.used.packages, reply, damaged)
 
 
 def _without_reported(facts: Facts, files: dict[str, UsedFile]) -> dict[str, UsedFile]:
@@ -312,7 +371,11 @@ def _local_data(
 
 
 def _lacking(
-    cib: Cib, files: dict[str, UsedFile], packages: dict[str, str], reply: Reply
+    cib: Cib,
+    files: dict[str, UsedFile],
+    packages: dict[str, str],
+    reply: Reply,
+    damaged: dict[str, UsedFile],
 ) -> Iterator[Finding]:
     """Yield the files that the site reads, and that a node lacks or has in another version."""
     copy = settled_paths.how_to_copy(cib, reply.active)
@@ -330,6 +393,11 @@ def _lacking(
         elif file.package not in reply.packages and not has_site(cib):  # else: package-missing
             remedy = f"install the package {file.package}"
             groups.setdefault(("lacks", file.user, remedy), []).append(path)
+    for path, file in sorted(damaged.items()):
+        if path not in files or file.state != ABSENT:
+            verb = "lacks" if file.state == ABSENT else "has another version of"
+            remedy = f"reinstall the package {file.package}"
+            groups.setdefault((verb, file.user, remedy), []).append(path)
     for (verb, user, remedy), paths in groups.items():
         yield Finding(
             catalog.PATH_MISSING,
