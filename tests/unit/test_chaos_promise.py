@@ -42,6 +42,8 @@ THINGS = [
     [
         (GREEN, {}, set()),
         (WARNS, {}, set()),
+        ({**GREEN, "state": "unknown"}, dict(before=[LOGIN]), set()),
+        ({**GREEN, "state": "unknown"}, dict(before=[LOGIN], usual_state="unknown"), {FALSE_GREEN}),
         (WARNS, dict(is_damaged=False), {FALSE_ALARM}),
         (DOUBTS, {}, {FALSE_ALARM}),
         (DOWN, {}, {FALSE_ALARM}),

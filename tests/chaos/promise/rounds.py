@@ -17,6 +17,7 @@ from chaos.promise.draw import Plan
 from chaos.promise.pair import Pair
 from chaos.promise.serving import Client, Layout, Served
 from chaos.promise.verdict import Seen
+from failover.mail import Smtp
 from mirrored import query
 from twonode import evidence
 from twonode.chassislog import POWER
@@ -37,6 +38,7 @@ class Trial:
     def __init__(self, lab: Lab, site: sites.Site) -> None:
         """Take the snapshot, and find out what the site uses. Raises one of TROUBLE."""
         pair = self._pair = Pair(lab)
+        self._usual_state = "ok" if site.intake[1] is Smtp else "unknown"
         active = wait_for("a running site", lambda: pair.is_idle() and pair.active())
         self._layout = Layout.between(pair.look(active), pair.look(other(active)))
         self._client = Client(pair, site, self._layout)
@@ -65,7 +67,7 @@ class Trial:
         source = pair.active() or plan.active
         report = pair.status(source)
         status = {key: report[key] for key in STATUS_KEYS if key in report}
-        seen = Seen(status, bool(done), self._missing(before))
+        seen = Seen(status, bool(done), self._usual_state, self._missing(before))
         target = other(source)
         if plan.move == draw.SWITCHOVER:
             pair.prefer(target)
@@ -93,7 +95,7 @@ class Trial:
         missing = self._missing(self._client.finally_served(self._pair.is_idle, active))
         assert not missing, f"the undamaged pair does not serve {', '.join(missing)}"
         deadline = time.monotonic() + GREEN_WITHIN
-        while (status := self._pair.status(active))["state"] != "ok":
+        while not verdict.shows_no_problem(status := self._pair.status(active), self._usual_state):
             assert time.monotonic() < deadline, f"the undamaged pair is not green: {status}"
             time.sleep(3)
 
@@ -137,7 +139,8 @@ class Trial:
             self._pair.release(active)
             query(self._pair.lab, other(active), "mailha sync kept --all-seen")
             served = self._client.finally_served(self._pair.is_idle, active)
-            return not self._missing(served) and self._pair.status(active)["state"] == "ok"
+            status = self._pair.status(active)
+            return not self._missing(served) and verdict.shows_no_problem(status, self._usual_state)
         except TROUBLE:
             return False
 

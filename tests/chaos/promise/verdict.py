@@ -21,6 +21,7 @@ class Seen:
     """What a round has observed. Each list has what is NOT served.
 
     status: the report of `mailha status --json`, after the damage and before the move.
+    usual_state: the state of the undamaged site. Without an MTA, the flow is always unknown.
     before: by the pair at that time.
     on_target: after the move, by the node that was to take over.
     after: after the move, by either node.
@@ -29,16 +30,23 @@ class Seen:
 
     status: dict[str, Any]
     is_damaged: bool = True
+    usual_state: str = "ok"
     before: list[str] = field(default_factory=list)
     on_target: list[str] = field(default_factory=list)
     after: list[str] = field(default_factory=list)
     alone: list[str] | None = None
 
 
+def shows_no_problem(status: dict[str, Any], usual_state: str) -> bool:
+    """Return True if a report is as green as that of the undamaged site can be."""
+    can_take_over = "takeover" in status and status["takeover"]["state"] == "ok"
+    return can_take_over and status["state"] in ("ok", usual_state)
+
+
 def judge(seen: Seen) -> dict[str, str]:
     """Return each failure of a round with its reason."""
     failures = {}
-    is_green = seen.status["state"] == "ok"
+    is_green = shows_no_problem(seen.status, seen.usual_state)
     takeover = seen.status.get("takeover", {"state": "unknown", "text": seen.status.get("error")})
     lost_by_move = set(seen.on_target) - set(seen.before)
     # Status says nothing about single messages, unless the move loses them.
