@@ -40,7 +40,7 @@ def parser() -> argparse.ArgumentParser:
                      default=[], help="run one round with these faults; may be repeated")
     top.add_argument("--list", action="store_true", help="list the faults and acts")
     top.add_argument("--keep-logs", action="store_true", help="also for a round that passes")
-    top.add_argument("--damage", type=round_numbers, metavar="FIRST[-LAST]",
+    top.add_argument("--damage", type=round_numbers, metavar="FIRST[-LAST],...",
                      help="in these rounds, damage something that the site uses, move the mail, and "
                           "compare the result with mailha status; round 0 does no damage")
     top.add_argument("--results", type=Path, default=evidence.PLACE / "damage.jsonl", metavar="FILE",
@@ -48,10 +48,12 @@ def parser() -> argparse.ArgumentParser:
     return top
 
 
-def round_numbers(text: str) -> range:
-    """Parse FIRST or FIRST-LAST. Raises ValueError."""
-    first, _, last = text.partition("-")
-    numbers = range(int(first), int(last or first) + 1)
+def round_numbers(text: str) -> List[int]:
+    """Parse a list such as 0-40,57. Raises ValueError."""
+    numbers: List[int] = []
+    for part in text.split(","):
+        first, _, last = part.partition("-")
+        numbers += range(int(first), int(last or first) + 1)
     if not numbers:
         raise ValueError(text)
     return numbers
