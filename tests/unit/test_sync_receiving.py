@@ -60,6 +60,38 @@ def test_files_links_and_directories_are_replicated(pair: Pair) -> None:
     assert pair.bob.read("/etc/app/# odd\nname\udcff") == "2"
 
 
+def move_behind_link(node: SyncNode, path: str, target: str) -> None:
+    node.write("/proc/self/mountinfo", "20 1 8:1 / / rw - ext4 /dev/sda rw\n"
+               "21 20 8:16 / /mail rw - ext4 /dev/sdb rw\n")
+    node.path(target).parent.mkdir(parents=True, exist_ok=True)
+    node.path(path).rename(node.path(target))
+    node.path(path).symlink_to(os.path.relpath(target, os.path.dirname(path)))
+
+
+@pytest.mark.parametrize("moved", ["/etc/app/conf.d/main", "/etc/app/conf.d"])
+@pytest.mark.parametrize("remedy", ["include", "copy", "force"])
+def test_link_to_nothing_replaces_no_configuration(pair: Pair, moved: str, remedy: str) -> None:
+    pair.alice.write("/etc/app/conf.d/main", "1")
+    pair.send()
+    move_behind_link(pair.alice, moved, "/srv/moved")
+    assert pair.send()[moved].startswith("dangling: it is now a link to /srv/moved, which")
+    assert pair.bob.read("/etc/app/conf.d/main") == "1"
+    assert comparing.DANGLING not in comparing.LEFT_ALONE       # the file may be old, so mail waits
+    if remedy == "copy":
+        pair.bob.write("/srv/moved", "1")
+    directories = ["/etc", "/srv"] if remedy == "include" else ["/etc"]
+    assert pair.send(selection=Selection(directories), force=remedy == "force") == {}
+    assert pair.bob.path(moved).is_symlink()
+
+
+@pytest.mark.parametrize("target", ["/mail/users", "/run/users", "/etc/app/other"])
+def test_link_to_what_comes_with_the_mail_replaces_a_file(pair: Pair, target: str) -> None:
+    pair.alice.write("/etc/app/users", "1")
+    pair.send()
+    move_behind_link(pair.alice, "/etc/app/users", target)
+    assert pair.send() == {} and pair.bob.path("/etc/app/users").is_symlink()
+
+
 def test_file_type_change_is_replicated(pair: Pair) -> None:
     shapes = {"file": lambda path: path.write_text("1"),
               "link": lambda path: path.symlink_to("nowhere"),

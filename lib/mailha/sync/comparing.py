@@ -68,6 +68,9 @@ NEVER = "never"
 NEWER = "newer"
 """The problem code for a path that is left alone because this node has the newer version."""
 
+DANGLING = "dangling"
+"""The problem code for a path that is kept, because the link in its place would lead to nothing."""
+
 LEFT_ALONE = (NEVER, NEWER, WITHHELD)
 """The problem codes that do not mean that this node lacks a change."""
 
@@ -152,6 +155,7 @@ class TreeComparison:
         if not request.force:
             if state.was_sender or request.is_catch_up:
                 self._protect_newer(selection)
+            self._protect_from_dangling_links()
             self._limit_deletions()
 
     def differences(self) -> list[dict[str, str]]:
@@ -292,6 +296,19 @@ class TreeComparison:
         spared = {*newer, *ancestors(newer)}
         self.gone = [path for path in self.gone if path not in spared]
         self.unshared -= newer
+
+    def _protect_from_dangling_links(self) -> None:
+        """Report a problem instead of replacing a file or directory with a link to nothing."""
+        for link, target in self._request.local_links.items():
+            present = self.present.get(link)
+            is_replaced = link in self.changed and present is not None and present.kind != SYMLINK
+            if is_replaced and not os.path.exists(self._machine.root + target):
+                reason = (f"it is now a link to {target}, which the peer lacks; add that path to "
+                          "'include', or copy it")
+                del self.changed[link]
+                kept = [path for path in self.gone if within({link}, path)]
+                self.problems.update(dict.fromkeys([link, *kept], (DANGLING, reason)))
+                self.gone = [path for path in self.gone if path not in self.problems]
 
     def _unsent_changes(self) -> set[str]:
         """Return the replicated paths that only this node has changed or deleted."""

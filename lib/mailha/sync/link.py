@@ -62,7 +62,7 @@ ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C", "HOME": "
 
 HIGHEST_GENERATION = 2 ** 53
 
-_IN_SELECTION = ("revision", "base", "base_accounts")
+_IN_SELECTION = ("revision", "base", "base_accounts", "local_links")
 """The members of a request that travel in its "selection", where every release allows new ones."""
 
 
@@ -89,6 +89,7 @@ class SyncRequest:
     force: True to ignore the limits on deletions, and to replace the peer's newer files.
     is_catch_up: True if the peer has asked for these files, because the mail is starting there.
     revision, base, base_accounts: see mailha.sync.snapshots.
+    local_links: see mailha.sync.scanning.Scan.
     """
 
     resource: str
@@ -109,6 +110,7 @@ class SyncRequest:
     revision: int = 0
     base: dict[str, str] = field(default_factory=dict)
     base_accounts: dict[str, dict[str, str]] = field(default_factory=dict)
+    local_links: dict[str, str] = field(default_factory=dict)
 
     def to_message(self) -> dict[str, Any]:
         """Return the request as a JSON object."""
@@ -138,7 +140,7 @@ class SyncRequest:
             request = cls(**values)
             texts = [request.resource, request.node, *request.patterns, *request.packages,
                      *request.packages.values(), *request.services, *request.needed,
-                     *request.base.values()]
+                     *request.base.values(), *request.local_links.values()]
             is_valid = all(isinstance(text, str) and text for text in texts) \
                 and all(path == EVERYTHING or is_valid_path(path)
                         for path in (*request.whole, *request.unknown)) \
@@ -162,6 +164,7 @@ class SyncRequest:
         """Set the entries from the result of a scan."""
         self.entries = scan.entries
         self.unknown = scan.unknown
+        self.local_links = scan.local_links
 
     def covers(self, path: str) -> bool:
         """Return True if the request decides a path: it is in `entries`, or it must not exist."""

@@ -30,7 +30,7 @@ from mailha.sync.digests import DigestCache
 from mailha.sync.node_identity import Identity
 from mailha.sync.protocol import known_members
 from mailha.sync.safe_paths import OPEN_DIRECTORY, SELINUX_LABEL, is_replicated_attribute, parent
-from mailha.sync.selection import Selection, is_valid_path
+from mailha.sync.selection import Selection, is_valid_path, local_target
 
 FILE, DIRECTORY, SYMLINK = "file", "directory", "symlink"
 
@@ -107,12 +107,14 @@ class Scan:
     parent_missing: listed files whose directory does not exist, perhaps because it is not mounted.
     identifying: the paths that are withheld (not sent) because the file contains this node's name
         or address, each with that name or address.
+    local_links: the links whose targets stay on this node, each with its target.
     """
 
     def __init__(self) -> None:
         self.parent_missing: set[str] = set()
         self.entries: dict[str, SyncEntry] = {}
         self.identifying: dict[str, str] = {}
+        self.local_links: dict[str, str] = {}
         self.left_out: dict[str, str] = {}
         self.unstable: dict[str, str] = {}
 
@@ -157,8 +159,9 @@ class Scanner:
             and self._root == self._machine.root) else None
         self._users = account_names(self._machine, "/etc/passwd")
         self._groups = account_names(self._machine, "/etc/group")
-        if self._root == self._machine.root:
-            self._mounted = mounts.mounts(self._machine).points()
+        table = mounts.mounts(self._machine) if self._root == self._machine.root else None
+        if table is not None:
+            self._mounted = table.points()
         for path in dict.fromkeys(root for path in paths for root in (
                 self._selection.roots if path == EVERYTHING else (path,))):
             try:
@@ -171,7 +174,16 @@ class Scanner:
                 self._record_unreachable(result, path, error)
         if digests is not None:
             digests.save()
+        if table is not None:
+            self._add_local_links(result, table)
         return result
+
+    def _add_local_links(self, result: Scan, table: mounts.MountTable) -> None:
+        for path, entry in result.entries.items():
+            if entry.kind == SYMLINK and not entry.target.startswith("/usr/"):
+                target = local_target(self._machine, table, path)
+                if target and self._selection.why_not(target):
+                    result.local_links[path] = target
 
     def _record_unreachable(self, result: Scan, path: str, error: OSError) -> None:
         """Record why a path cannot be reached. A path behind a replicated link counts as absent."""

@@ -30,7 +30,9 @@ import stat
 from typing import Any, Iterable, Iterator, Mapping
 
 from mailha.common import errors
+from mailha.node import mounts, paths
 from mailha.node.machine import Machine
+from mailha.node.mounts import MountTable
 from mailha.services import contents as site_contents
 from mailha.services.contents import Contents
 from mailha.sync import accounts
@@ -371,6 +373,21 @@ def outside_targets(machine: Machine, links: Iterable[str]) -> dict[str, str]:
                 and _is_needed_on_every_node(machine.root, target, disks):
             targets[target] = link
     return targets
+
+
+def local_target(machine: Machine, table: MountTable, link: str) -> str:
+    """Return the path on a system disk, outside /etc, to which a link leads; else ""."""
+    try:
+        target = paths.follow(table, link, mounts.is_local,
+                              lambda path: os.readlink(machine.root + path))
+    except errors.Failed:
+        return ""
+    # /usr has the files of packages, to which hundreds of links lead.
+    if target.startswith((ETC_PREFIX, "/usr/", *_RUNTIME_DIRECTORIES)):
+        return ""
+    mount = table.find(target)
+    is_on_system_disk = mount.mount_point in _SYSTEM_MOUNTS and mounts.is_local(mount)
+    return target if is_on_system_disk and os.path.exists(machine.root + target) else ""
 
 
 def _table_suffixes(product: ConfigurationProfile | None) -> list[str]:
