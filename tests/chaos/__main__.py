@@ -41,9 +41,10 @@ def parser() -> argparse.ArgumentParser:
     top.add_argument("--list", action="store_true", help="list the faults and acts")
     top.add_argument("--keep-logs", action="store_true", help="also for a round that passes")
     top.add_argument("--damage", type=round_numbers, metavar="FIRST[-LAST],...",
-                     help="in these rounds, damage something that the site uses, move the mail, and "
-                          "compare the result with mailha status; round 0 does no damage")
-    top.add_argument("--results", type=Path, default=evidence.PLACE / "damage.jsonl", metavar="FILE",
+                     help="in these rounds, damage something that the site uses, move the mail, "
+                          "and compare the result with mailha status; round 0 does no damage")
+    top.add_argument("--results", type=Path, default=evidence.PLACE / "damage.jsonl",
+                     metavar="FILE",
                      help="with --damage: append each round to this file (default: %(default)s)")
     return top
 
