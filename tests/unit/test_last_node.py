@@ -308,6 +308,18 @@ def test_service_that_hangs_does_not_hold_up_postfix(last, name):
     assert watch(last, 150)[-1] == 0
 
 
+def test_proxy_of_a_missing_service_does_not_hold_up_the_mta(last):
+    breaks(last, "cyrus")
+    last.unit("lmtpd").program.listen_after = 100
+    begin = last.machine.clock.monotonic()
+    last.started()
+    waited = last.machine.clock.monotonic() - begin
+    [postfix] = last.machine.processes.find(last.unit("postfix").program.executable)
+    assert waited - last.machine.processes.age(postfix) < 30
+    repairs(last, "cyrus")
+    assert watch(last, 150)[-1] == 0 and starts(last, "lmtpd") == 1
+
+
 def test_slow_but_healthy_start_ends_complete(last):
     last.unit("postgresql").program.listen_after = 400
     assert last.started().monitor().code == 0 and starts(last, "postgresql") == 1

@@ -43,6 +43,8 @@ SHARE_OF_OPTIONAL = 0.25
 # Guarantee: on the last node, a slow service delays those that do not need it by at most this many
 # seconds.
 PATIENCE = 120.0
+# The same for a service that starts after a missing one. It may be a proxy, which cannot get ready.
+SHORT_PATIENCE = 10.0
 # The time between SIGTERM and SIGKILL for a process outside its unit is this fraction of the
 # remaining time, but at most OUTSIDE_UNIT_TIMEOUT seconds.
 SHARE_OF_OUTSIDE_UNIT = 0.25
@@ -192,6 +194,8 @@ class Launcher:
                 for service in waiting:
                     self._give_up(service, self._last_reason.get(service.name, "no response"))
                 return
+            if postpone_at < math.inf and all(map(self._follows_missing, waiting)):
+                postpone_at = min(postpone_at, begin + SHORT_PATIENCE)
             if now >= postpone_at and self._shortfall is not None:
                 names = [service.name for service in waiting]
                 if self._shortfall.is_last_node(names):
@@ -206,6 +210,9 @@ class Launcher:
                     f"{service.name}: {self._last_reason.get(service.name, 'no response')}"
                     for service in waiting))
             self._machine.clock.sleep(min(health.poll_interval(now - begin), self._deadline - now))
+
+    def _follows_missing(self, service: Service) -> bool:
+        return any(name in self._missing for name in service.after)
 
     def _step_all(self, wave: list[Service]) -> list[Service]:
         """Advance each service of the wave by one step. Return those that are not ready yet."""
