@@ -21,6 +21,13 @@ mountpoint --quiet "$disk" || { mount "$1" "$disk"; mount --make-private "$disk"
 mount --bind "$disk$2" "$3"
 """
 
+# On a full disk Redis never exits, and its unit has no timeout.
+STOP = """
+timeout 60 systemctl stop "$@" || systemctl kill --signal=KILL "$@" || :
+systemctl stop "$@" || :
+systemctl reset-failed
+"""
+
 
 class SingleServer:
     """A node of the snapshot, on which systemd alone runs the site."""
@@ -49,8 +56,7 @@ class SingleServer:
 
     def stop(self) -> None:
         """Stop the site's units."""
-        script = 'systemctl stop "$@" || :; systemctl reset-failed'
-        self._pair.sh(self._node, script, *self._layout.units)
+        self._pair.sh(self._node, STOP, *self._layout.units)
 
     def _is_idle(self) -> bool:
         return not query(self._pair.lab, self._node, "systemctl list-jobs --no-legend").strip()
