@@ -384,6 +384,15 @@ def test_lone_node_after_blackout_reports_mail_down(sandbox: Sandbox) -> None:
     assert "Nothing starts on alice without quorum" in result.stdout and result.returncode == 1
 
 
+def test_shutdown_does_not_hide_the_later_loss_of_the_dc(sandbox: Sandbox) -> None:
+    """Both nodes were shut down, alice last. bob was then the DC until it lost its power."""
+    report = run_why(sandbox, "after-shutdown").stdout
+    assert "cafe went down at 06:21:18, because bob was lost" in report
+    assert "was shut down" not in report
+    report = run_why(sandbox, "after-shutdown", "--all").stdout
+    assert "72 s (06:19:10 to 06:20:22), because alice was shut down" in report
+
+
 def test_loss_of_quorum_is_a_cause(sandbox: Sandbox) -> None:
     """There is only one input, in which all running resources must stop."""
     text = bz2.decompress((RECORDED / "gateway" / "bob" / "pe-input-34.bz2").read_bytes())
