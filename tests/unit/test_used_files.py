@@ -209,6 +209,22 @@ def test_file_that_a_service_creates_at_its_start_stops_no_switchover(pair, born
     assert bool(readiness([finding], "alice").switchover) == (check == "site-data")
 
 
+def test_unit_file_that_differs_on_the_standby_is_reported_until_it_is_copied(pair):
+    """No process has its unit file open, and systemd names it through the link /lib."""
+    path = "/usr/lib/systemd/system/postfix.service"
+    pair.bob.put(path, "ExecStart=/usr/sbin/postfix")
+    pair.alice.put(path, "ExecStart=/usr/sbin/old")
+    os.symlink("usr/lib", f"{pair.bob.root}/lib")
+    pair.bob.start("postfix")
+    unit = b"Id=postfix.service\nFragmentPath=/lib/systemd/system/postfix.service\n"
+    pair.bob.machine.children.answer(["systemctl", "show"], stdout=unit)
+    [finding] = findings = pair.findings()
+    assert finding.found == f"alice has another version of {path}, which postfix.service uses"
+    assert_in_doubt(findings)
+    pair.alice.put(path, "ExecStart=/usr/sbin/postfix")
+    assert not pair.findings()
+
+
 def test_second_local_disk_is_no_mail_disk_but_a_pool_of_the_cluster_is(pair):
     pair.bob.mount("/srv/fast", "xfs")
     pair.bob.start("cyrus-imapd", writes=["/srv/fast/index"])

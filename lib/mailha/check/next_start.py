@@ -96,7 +96,12 @@ def _test_needs(machine: Machine, program: str, unit: Unit, timeout: float) -> N
 
 
 def _test_program(machine: Machine, unit: Unit, timeout: float) -> None:
-    """Look for the program of a unit. Raises the same errors as config_tests.run()."""
+    """Look for the file and the program of a unit. Raises the same errors as config_tests.run()."""
+    # systemd forgets a deleted unit only at its next reload, and each start may cause one.
+    if unit.outdated and unit.files and not machine.files.exists(unit.files[0]):
+        raise errors.NotAllowedHere(
+            f"{unit.files[0]} does not exist", remedy="restore it, or install its package again"
+        )
 
     def search() -> bytes:  # in a child, because the program may be on a disk that hangs
         return os.fsencode(start_needs.missing_program(machine, unit))

@@ -178,6 +178,19 @@ def _update(machine: Machine, own: OwnDisks, patterns: list[str], observation: O
                 _add_workspace(machine, own, file, now, observation.workspaces)
             elif _is_kept_here(machine, own, file.path):
                 _add_file(file, unit, now, observation.files)
+    for unit, path in _unit_files(machine, own, processes.keys() - {PACEMAKER}).items():
+        _add_file(OpenFile(path, is_written=False, is_deleted=False), unit, now, observation.files)
+
+
+def _unit_files(machine: Machine, own: OwnDisks, names: set[str]) -> dict[str, str]:
+    """Return the file of each unit. systemd reads it for the service, and does not keep it open."""
+    paths = {}
+    with suppress(errors.Failed):  # the next look asks again
+        for unit in units.show(machine, sorted(names), "Id,FragmentPath"):
+            path = unit.get("FragmentPath") and own.resolve(unit["FragmentPath"])
+            if path and not is_disposable(path) and _is_kept_here(machine, own, path):
+                paths[unit["Id"]] = path
+    return paths
 
 
 def _add_workspace(
