@@ -183,6 +183,13 @@ def test_json_keys_are_stable(pair):
     assert document["disk"]["file_systems"][0]["percent"] == 20
 
 
+def test_incomplete_comparison_is_not_called_a_missing_one(pair):
+    pair.bob_has = {"unknown": ["the version cannot be read"]}
+    pair.minutes(12)
+    takeover = json.loads(pair.status("--json").out)["takeover"]
+    assert takeover["state"] == "unknown" and "the version cannot be read" in takeover["text"]
+
+
 def test_an_old_probe_is_unknown(pair):
     pair.machine.clock.sleep(200)
     result = pair.status()

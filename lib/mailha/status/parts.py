@@ -130,9 +130,11 @@ def takeover(situation: Situation, service: MailService, findings: Sequence[Find
     if active is None:
         return Part(text="unknown because the mail server is not running")
     names = " or ".join(node for node in others if not by_node[node].takeover)
-    if compared is None or compared.unknown:
-        return Part(text=f"Pacemaker would start the mail service on {names}; the nodes have not "
-                    "been compared yet")
+    prediction = f"Pacemaker would start the mail service on {names}"
+    if compared is None:
+        return Part(text=f"{prediction}; the nodes have not been compared yet")
+    if compared.unknown:
+        return Part(text=f"{prediction}; this could not be checked: {compared.unknown[0]}")
     if not set(others) <= set(compared.nodes):
         return neutral(Part(OK, f"{names} can take over, as far as Pacemaker can tell"))
     return Part(OK, f"{names} can take over")
