@@ -14,6 +14,7 @@ import pytest
 import san_records
 from cyrus_node import IMAPD_CONF, PARTITIONS, SPLIT_CONF, CyrusNode
 
+from mailha.agent import next_start
 from mailha.common import errors
 from mailha.node.paths import DiskTimedOut
 from mailha.products.cyrus import config_reader, storage_check
@@ -237,6 +238,9 @@ def test_stop_always_succeeds_and_reads_nothing(
 def test_unwritable_run_does_not_fail_the_stop(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     serving(node)
+    # The stop has two files to invalidate. Their times are equal only by chance.
+    [validated] = os.scandir(node.machine.root + next_start.VALIDATED_DIRECTORY)
+    os.utime(validated, (1, 1))
 
     def refuse(self: object, path: str) -> bool:
         raise errors.Failed(f"cannot remove {path}: {os.strerror(errno.EROFS)}")

@@ -11,12 +11,12 @@ the stop writes a "void mark" in /var, which says that the state file no longer 
 from __future__ import annotations
 
 from mailha.common import errors
-from mailha.node.files import pack, resource_path
+from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 
 VOID_DIRECTORY = "/var/lib/mailha/void-marks"
-"""Contains a void mark for each resource whose state file could not be removed. A mark holds the
-modification time of that state file, so it does not apply to a state file that is written later."""
+"""Contains a void mark for each resource whose state files could not be removed. A mark holds the
+modification time of each of them, so it does not apply to a state file that is written later."""
 
 
 class StateFile:
@@ -54,10 +54,10 @@ class StateFile:
         """
         if not self._files.exists(self.path):
             return False
+        void = self._void_timestamps()
         try:
-            return self._files.read(self._void_mark_path) != self._timestamp()
-        except (OSError, errors.Failed):
-            # There is no void mark, or /var has failed. Neither may stop the mail service.
+            return not void or self._timestamp() not in void
+        except errors.Failed:
             return True
 
     def clear(self) -> str:
@@ -79,11 +79,20 @@ class StateFile:
         """Record that the state file is void. Return True on success."""
         try:
             self._files.make_directory(VOID_DIRECTORY, 0o755)
-            self._files.write_atomic(self._void_mark_path, self._timestamp())
+            timestamps = {*self._void_timestamps(), self._timestamp()}
+            self._files.write_atomic(self._void_mark_path, pack(sorted(timestamps)))
         except errors.MailhaError:
             return False
         return True
 
-    def _timestamp(self) -> bytes:
+    def _void_timestamps(self) -> list[str]:
+        """Return the times in the resource's void mark."""
+        try:
+            return unpack(self._files.read(self._void_mark_path))
+        except (OSError, ValueError, errors.Failed):
+            # There is no void mark, or /var has failed. Neither may stop the mail service.
+            return []
+
+    def _timestamp(self) -> str:
         """Return the state file's modification time, in the format used in VOID_DIRECTORY."""
-        return pack([repr(self._files.modified(self.path))])
+        return repr(self._files.modified(self.path))
