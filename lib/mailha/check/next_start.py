@@ -97,19 +97,18 @@ def _test_needs(machine: Machine, program: str, unit: Unit, timeout: float) -> N
 
 def _test_program(machine: Machine, unit: Unit, timeout: float) -> None:
     """Look for the file and the program of a unit. Raises the same errors as config_tests.run()."""
-    # systemd forgets a deleted unit only at its next reload, and each start may cause one.
-    if unit.outdated and unit.files and not machine.files.exists(unit.files[0]):
-        raise errors.NotAllowedHere(
-            f"{unit.files[0]} does not exist", remedy="restore it, or install its package again"
-        )
 
-    def search() -> bytes:  # in a child, because the program may be on a disk that hangs
+    def search() -> bytes:  # in a child, because either may be on a disk that hangs
+        # systemd forgets a deleted unit only at its next reload, and each start may cause one.
+        if unit.outdated and unit.files and not machine.files.exists(unit.files[0]):
+            return os.fsencode(unit.files[0])
         return os.fsencode(start_needs.missing_program(machine, unit))
 
-    if program := os.fsdecode(machine.children.bounded(search, timeout=timeout)):
-        raise errors.NotAllowedHere(
-            f"{program} does not exist", remedy=f"install it again, or correct {unit.name}"
-        )
+    if path := os.fsdecode(machine.children.bounded(search, timeout=timeout)):
+        remedy = f"install it again, or correct {unit.name}"
+        if path in unit.files:
+            remedy = "restore it, or install its package again"
+        raise errors.NotAllowedHere(f"{path} does not exist", remedy=remedy)
 
 
 def _config_tests(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> Iterator[_Test]:
