@@ -56,7 +56,7 @@ def alice(image):
     node = Node(SUITE)
     with keep(node.lab):
         node.start()
-        node.sh("cp -a /etc/postfix /root; systemctl start dovecot")
+        node.sh("touch /opt/data /opt/scratch; cp -a /etc/postfix /root; systemctl start dovecot")
         yield node
         node.close()
 
@@ -143,8 +143,7 @@ print(*scratch_files.find(Machine(), dict.fromkeys(sys.argv[1:], "nanny.service"
 
 
 def test_only_the_file_that_a_start_creates_is_scratch(alice):
-    alice.sh("touch /opt/data /opt/scratch")
-    start = "rm /opt/scratch; touch /opt/data /opt/scratch"
+    start = "doveconf -n; rm /opt/scratch; touch /opt/data /opt/scratch"
     alice.sh(f"systemd-run --unit=nanny -p Type=oneshot -p RemainAfterExit=yes sh -c '{start}'")
     found = alice.python(FIND_SCRATCH, "/opt/data", "/opt/scratch", "/opt/gone")
     assert found.split() == ["/opt/scratch"]

@@ -183,13 +183,14 @@ def test_data_on_the_own_disk_stop_a_switchover_until_they_have_moved(pair, here
     ("born", "reloaded", "check"),
     [
         ([1003], 1001, "site-file"),
+        ([999.993], 1001, "site-file"),
         ([5002], 5000, "site-file"),
         ([999], 1001, "site-data"),
         ([3000], 5000, "site-data"),
         ([None], 1001, "site-data"),
         ([1003, 999], 1001, "site-data"),
     ],
-    ids=["start", "reload", "older", "later", "unknown", "next to data"],
+    ids=["start", "first clock tick", "reload", "older", "later", "unknown", "next to data"],
 )
 def test_file_that_a_service_creates_at_its_start_stops_no_switchover(pair, born, reloaded, check):
     """The unit began to start 1000 s after the boot."""

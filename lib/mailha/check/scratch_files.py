@@ -16,6 +16,9 @@ from mailha.site import units
 START_DURATION = 120.0
 """A service may prepare its files for this many seconds after systemd has called it active."""
 
+CLOCK_TICK = 0.01
+"""A file gets the time of the kernel's last tick, which may be this many seconds too early."""
+
 TIMEOUT = 10.0
 
 _BEGAN = "InactiveExitTimestampMonotonic"
@@ -49,7 +52,7 @@ def _starts(machine: Machine, unit: Mapping[str, str]) -> list[tuple[float, floa
     reloaded = int(unit.get(_RELOADED) or 0) / 1e6
     if not began:
         return []
-    periods = [(boot + began, boot + max(began, active) + START_DURATION)]
+    periods = [(boot + began - CLOCK_TICK, boot + max(began, active) + START_DURATION)]
     if reloaded > active:
         periods.append((boot + reloaded - START_DURATION, boot + reloaded + START_DURATION))
     return periods
