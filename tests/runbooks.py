@@ -31,8 +31,8 @@ PAGES = ("mailha-kopano", "mailha-bluemind", "mailha-cyrus", "mailha-cyrus-buddi
          "mailha-dovecot")
 """One page for each mail server. A block that several pages have is taken from the first."""
 
-LIMIT = 240.0
-"""Timeout in seconds for one block, including a failover that it waits for."""
+LIMIT = 900.0
+"""Timeout in seconds for one block. On a busy machine, a task with its probes takes minutes."""
 
 _STATE = "crm_mon -1rf; crm_resource --wait --timeout 3s 2>&1; journalctl -n 40 -u pacemaker"
 

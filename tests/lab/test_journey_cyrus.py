@@ -14,7 +14,8 @@ from bare_machines import answer, answer_until_restart, drill, log_in, prompts
 from cyrus_disk import INDEX, TEAR
 from cyrus_site import PASSWORD, USER, has_old_mail, message_arrives, single_server
 from foreign_server import ForeignServer
-from journeys import healthy, messages_to, repeat_until_success, succeed, switch_over
+from journeys import (fail_script_and_resume, healthy, messages_to, repeat_until_success, succeed,
+                      switch_over)
 from mirrored import active, other, task
 from restoring import DIRECTORY, extract, save
 from waiting import wait_for
@@ -273,6 +274,10 @@ def test_guards_keep_cyrus_from_starting_on_the_standby(lab):
     succeed(lab, standby, "guards", "on", RESOURCE)
     sh(lab, standby, "systemctl start cyrus-imapd")
     assert not succeeds(lab, standby, "systemctl is-active cyrus-imapd")
+
+
+def test_postfix_stays_stopped_after_a_failed_script_until_the_remedy(lab):
+    fail_script_and_resume(lab)
 
 
 def test_no_acknowledged_message_is_lost(traffic):

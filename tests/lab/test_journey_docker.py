@@ -23,6 +23,8 @@ from mirrored import task
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, wait_for_site, words
 
+pytestmark = pytest.mark.release
+
 RELAY_DENIED = 454
 LOCK = "/var/lib/docker/volumes/club_mail/_data/club.example/anna/Maildir/dovecot-uidlist.lock"
 

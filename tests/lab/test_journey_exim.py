@@ -18,6 +18,8 @@ from restoring import DIRECTORY, extract, lose_everything, save
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
 
+pytestmark = pytest.mark.release
+
 MANUAL = Path(__file__).resolve().parents[2] / "docs/upgrading.md"
 
 WATCH_CONF = "/etc/mailha/watch.conf"

@@ -13,8 +13,7 @@ import pytest
 import bare_machines
 import ubuntu_site
 from bare_machines import ADDRESS, answer, answer_until_restart, booted, drill, log_in, prompts
-from journeys import (back_up, fail_script_and_resume, healthy, messages_to, repeat_until_success,
-                      succeed, switch_over)
+from journeys import back_up, healthy, messages_to, repeat_until_success, succeed, switch_over
 from kept_addresses import BOTH, NEW, SECOND, holders, restart, sources
 from kopano.provision import USERS
 from mailserver import ubuntu
@@ -22,6 +21,8 @@ from mirrored import active, other, task
 from ubuntu_site import configure_network, findings, invocations
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, words
+
+pytestmark = pytest.mark.release
 
 LDAP = "192.0.2.50 ldap.example.org"
 
@@ -175,10 +176,6 @@ def test_switchover_moves_the_database(lab, traffic, serves_as_before):
     switch_over(lab, traffic, node)
     assert not succeeds(lab, node, "pgrep -x mariadbd")
     serves_as_before(other(lab, node))
-
-
-def test_postfix_stays_stopped_after_a_failed_script_until_the_remedy(lab):
-    fail_script_and_resume(lab)
 
 
 def test_backup_contains_a_dump_of_the_database(lab):

@@ -47,8 +47,11 @@ CORE = 10
 
 ORDINARY_LOAD = 4
 
-PAIR_LOAD = 6
-"""The monitors of a pair use CPU time while it waits. So more pairs at a time take longer."""
+PAIR_LOAD = 7
+"""The monitors of a pair use CPU time while it waits. So more pairs at a time take longer.
+
+Two cores run two pairs, and an ordinary job uses the time in which those wait.
+"""
 
 EMULATED_LOAD = 10
 """The monitors of emulated machines time out if such a pair gets less than one core."""

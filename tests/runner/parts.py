@@ -58,6 +58,9 @@ GATE = (
     ("tests/lab/test_update_release.py", "bookworm"),
     ("tests/lab/test_journey_previous.py", "bookworm"),
     ("tests/lab/test_journey_spare.py", "bookworm"),
+    ("tests/lab/test_journey_kopano.py", "trixie"),
+    ("tests/lab/test_journey_exim.py", "bookworm"),
+    ("tests/lab/test_journey_docker.py", "bookworm"),
     ("tests/lab/test_spare_busy.py", "bookworm"),
     ("tests/lab/test_site_town.py", "bookworm"),
     ("tests/lab/test_restore.py", "bookworm"),
@@ -94,7 +97,7 @@ On Debian 12, the tests run that are marked `release`. On the others, those of `
 
 They start in this order. A fix voids all verdicts, so the files that depend most on timing come
 first, then those that depend on the most code, and then the longest. Together they should take less
-than two and a half hours on two cores.
+than three hours on two cores.
 """
 
 ON_TESTING = (
@@ -211,7 +214,7 @@ def anywhere() -> list[Job]:
 
 
 def everything() -> list[Job]:
-    """Return the jobs of `all`. The short ones fill the end."""
+    """Return the jobs of `all`. The other jobs run next to the clusters, and fill the end."""
     clusters = _jobs(_selected("tests/lab", ALL), [ALL])
     return [*clusters, *lint(), *site(), *unit(), *contract()]
 

@@ -66,7 +66,7 @@ class Run:
     def all(
         self, jobs: Sequence[Job], ended: Callable[[Process], None] = lambda process: None
     ) -> None:
-        """Start the jobs in order, each as soon as it fits. A signal interrupts them.
+        """Start each job as soon as it fits, the earlier ones first. A signal interrupts them.
 
         ended: called for each job that has come to its end without an interruption.
         """
@@ -74,8 +74,7 @@ class Run:
         with self._signals_noted():
             try:
                 while (waiting or self._running) and not self.is_interrupted:
-                    while waiting and self._capacity.fits([*self._running_jobs(), waiting[0]]):
-                        self._running.append(Process(waiting.pop(0), self.workspace))
+                    self._start_those_that_fit(waiting)
                     names = ", ".join(job.name for job in self._running_jobs())
                     self.activity = f"running {names}; {len(waiting)} jobs wait"
                     time.sleep(POLL_INTERVAL)
@@ -118,6 +117,12 @@ class Run:
         finally:
             for number, handler in handlers.items():
                 signal.signal(number, handler)
+
+    def _start_those_that_fit(self, waiting: list[Job]) -> None:
+        for job in list(waiting):
+            if self._capacity.fits([*self._running_jobs(), job]):
+                waiting.remove(job)
+                self._running.append(Process(job, self.workspace))
 
     def _running_jobs(self) -> list[Job]:
         return [process.job for process in self._running]

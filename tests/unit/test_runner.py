@@ -259,7 +259,8 @@ def test_each_test_belongs_to_all_release_tools_or_weekly(monkeypatch):
         if not file.startswith(parts.MACHINE_FOLDERS):
             assert not re.search(r"(?m)^(@|pytestmark).*mark\.(release|weekly|tools)", source), file
         else:
-            assert ("mark.release" in source) == ((file, "bookworm") in parts.GATE), file
+            suite = parts.JOURNEY_SUITES.get(parts._subject(file), "bookworm")
+            assert ("mark.release" in source) == ((file, suite) in parts.GATE), file
             assert "mark.tools" not in source or file.startswith("tests/lab/")
 
 
@@ -308,7 +309,7 @@ def test_named_file_runs_whole(monkeypatch):
         (16, 64000, job.ORDINARY_LOAD, 6),
         (2, 3100, job.ORDINARY_LOAD, 3),
         (2, 500, job.ORDINARY_LOAD, 1),
-        (2, 24000, job.PAIR_LOAD, 3),
+        (2, 24000, job.PAIR_LOAD, 2),
         (2, 24000, job.EMULATED_LOAD, 2),
     ],
 )
@@ -325,6 +326,16 @@ def test_job_starts_only_when_it_fits(tmp_path):
     run.all([one] * 3, lambda process: times.append((process.started, time.monotonic())))
     starts, ends = map(sorted, zip(*times))
     assert run.conclude() and starts[1] < ends[0] < starts[2]
+
+
+@pytest.mark.all
+def test_small_job_passes_a_pair_that_does_not_fit(tmp_path):
+    (tmp_path / "test_some.py").write_text(PASSES)
+    files, ended = [str(tmp_path / "test_some.py")], []
+    pairs = [Job(name, files, load=job.PAIR_LOAD) for name in ("first", "second", "third")]
+    Run(Capacity(2, 24000)).all([*pairs, Job("small", files)], ended.append)
+    ended.sort(key=lambda process: process.started)
+    assert [process.job.name for process in ended] == ["first", "second", "small", "third"]
 
 
 IN_WORKSPACE = """
