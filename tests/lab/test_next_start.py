@@ -115,13 +115,17 @@ def test_misspelt_program_in_master_cf_is_named(alice):
     assert problem["is_certain"] and problem["reason"].endswith("/smptd does not exist")
 
 
-def test_port_of_a_second_postfix_is_no_conflict(alice):
+def test_second_postfix_is_tested_with_its_own_files_and_ports(alice):
     alice.sh(SECOND_POSTFIX)
     assert alice.sh("ss -Hltn sport = 2526") and problems(alice) == []
     alice.sh("echo 'smpts inet n - n - - smtpd' >>/etc/postfix-out/master.cf")
     [problem] = problems(alice)
-    alice.sh(f"systemctl stop {POSTFIX_OUT_UNIT}; cp -a /root/postfix /etc")
+    alice.sh("rm /etc/postfix-out/master.cf")
+    [without_file] = problems(alice, alice.sh(f"echo {POSTFIX_OUT_UNIT}").strip() + ".service")
+    alice.sh(f"cp /root/postfix/master.cf /etc/postfix-out; systemctl stop {POSTFIX_OUT_UNIT}")
+    alice.sh("cp -a /root/postfix /etc")
     assert "smpts" in problem["reason"] and "/etc/postfix-out/master.cf" in problem["remedy"]
+    assert without_file["is_certain"] and "/etc/postfix-out/master.cf" in without_file["reason"]
 
 
 def test_unit_whose_program_was_deleted_is_named(alice):

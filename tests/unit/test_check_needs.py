@@ -15,6 +15,7 @@ from test_check import CYRUS, MAIL, disk, findings_of, group, primitive, situati
 from mailha.check.needs import facts as needs
 from mailha.check.node import Facts, parse
 from mailha.cluster import cib, update_labels
+from mailha.findings import catalog
 from mailha.services import contents
 from mailha.services.contents import Contents, SiteUnit
 
@@ -118,6 +119,41 @@ def test_user_of_a_unit_is_needed_unless_it_is_dynamic(alice, bob):
     assert "groupadd --system webmail" in reported(alice, bob)
     alice.unit["DynamicUser"] = "yes"
     assert not reported(alice, bob)
+
+
+def lost_accounts(alice, bob):
+    """Return the findings while alice has a process with the uid and gid 700."""
+    alice.unit["ControlGroup"] = "/filter"
+    alice.machine.cgroups.processes = lambda group: [7]
+    alice.write("/proc/7/status", "Uid:\t0\t700\nGid:\t0\t700\n")
+    return list(needs.find_lost_accounts({"alice": alice.facts(), "bob": bob.facts()}))
+
+
+@pytest.mark.parametrize("passwd", ["", "webmail:x:701:700::/srv:/bin/false\n"])
+def test_account_of_a_running_service_is_missed_until_it_is_put_back(alice, bob, passwd):
+    alice.add_account()
+    assert not lost_accounts(alice, bob)
+    alice.write("/etc/passwd", passwd)
+    [finding] = lost_accounts(alice, bob)
+    assert finding.found == ("filter.service could not start again: it runs as the user webmail, "
+                             "but /etc/passwd no longer has the id 700")
+    assert finding.kind is catalog.CANNOT_START
+    bob.add_account()
+    [finding] = lost_accounts(alice, bob)
+    assert finding.kind is catalog.CANNOT_START_ON_NODE
+    alice.add_account()
+    assert not lost_accounts(alice, bob)
+
+
+def test_id_without_a_name_or_with_another_source_is_not_lost(alice, bob):
+    assert not lost_accounts(alice, bob)
+    alice.add_account()
+    assert not lost_accounts(alice, bob)
+    alice.add_account("renamed")
+    assert not lost_accounts(alice, bob)
+    alice.write("/etc/passwd", "")
+    alice.machine.children.answer(["getent", "passwd"], stdout=b"renamed:*:700:700::/:\n")
+    assert not lost_accounts(alice, bob)
 
 
 def test_account_from_a_directory_server_is_not_missing(alice, bob):

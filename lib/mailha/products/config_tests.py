@@ -45,6 +45,10 @@ class ConfigTest(NamedTuple):
         return self.programs.split()[0]
 
 
+_POSTFIX = ConfigTest(
+    "Postfix", "postfix postmulti postfix/*master", "postconf -M", "-c", "fatal: "
+)
+
 _POSTGRESQL = ConfigTest(
     "PostgreSQL",
     "postgres",
@@ -55,7 +59,7 @@ _POSTGRESQL = ConfigTest(
 
 TESTS = (
     ConfigTest("Dovecot", "dovecot", "doveconf -xn", "-c", "Fatal: "),
-    ConfigTest("Postfix", "postfix postmulti postfix/*master", "postconf -n", "-c", "fatal: "),
+    _POSTFIX,
     ConfigTest("Exim", "exim4", "exim4 -bV", "-C", "configuration error"),
     ConfigTest("Exim", "exim", "exim -bV", "-C", "configuration error"),
     ConfigTest("MariaDB", "mariadbd", "mariadbd --print-defaults", "", "^error: "),
@@ -106,6 +110,8 @@ def run(machine: Machine, test: ConfigTest, unit: Unit, timeout: float) -> None:
         command, user, group = _postgresql_command(machine, unit)
     else:
         command, user, group = _command(test, unit), unit.user, unit.group or unit.user
+    if test is _POSTFIX and test.option not in command:
+        command += _postfix_directory(machine, unit)
     ids = [f"--reuid={user}", f"--regid={group}", "--init-groups"]
     argv = ["setpriv", *ids, *command] if user else command
     result = machine.children.run(argv, timeout=timeout, accept=range(-64, 256))
@@ -132,6 +138,18 @@ def _command(test: ConfigTest, unit: Unit) -> list[str]:
     if path.startswith("/") and not start[0].endswith("sh"):  # a shell's -c names no file
         command += [test.option, path]
     return command + test.verb.split()
+
+
+def _postfix_directory(machine: Machine, unit: Unit) -> list[str]:
+    """Return the option that selects a running instance of Postfix. postconf only reads there."""
+    daemon = _daemon(machine, unit)
+    if daemon is None or not _is_program_of(_POSTFIX, daemon.executable):
+        return []
+    variables = machine.files.text(f"/proc/{daemon.pid}/environ").split("\0")
+    for variable in variables:
+        if variable.startswith("MAIL_CONFIG=/"):
+            return ["-c", variable.partition("=")[2]]
+    return []
 
 
 def _postgresql_command(machine: Machine, unit: Unit) -> tuple[list[str], str, str]:

@@ -15,6 +15,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Collection, Iterator
 
+from mailha.check.needs import lost_accounts
+from mailha.check.needs.lost_accounts import RunningAccount
 from mailha.check.needs.sources import CRON, ConfigurationFile, ServiceSources
 from mailha.common import errors
 from mailha.findings import catalog
@@ -60,12 +62,14 @@ class AccountFacts:
     members: the members of each group in /etc/group.
     needed: the local accounts that the mail service uses, groups first.
     owners: see ServiceSources.
+    lost: see mailha.check.needs.lost_accounts.
     """
 
     ids: dict[str, dict[str, int]] = field(default_factory=lambda: {USERS: {}, GROUPS: {}})
     members: dict[str, list[str]] = field(default_factory=dict)
     needed: list[NeededAccount] = field(default_factory=list)
     owners: dict[str, int] = field(default_factory=dict)
+    lost: list[RunningAccount] = field(default_factory=list)
 
 
 def collect(machine: Machine, service: ServiceSources) -> AccountFacts:
@@ -86,7 +90,9 @@ def collect(machine: Machine, service: ServiceSources) -> AccountFacts:
     for table, name, unit in _named_by_units(service):
         use(table, name, unit)
     _add_directory_accounts(machine, facts, rows, uses)
-    for table, word, user in (*_used_by_files(service), *_used_by_processes(machine, service)):
+    running = list(_used_by_processes(machine, service))
+    facts.lost = lost_accounts.collect(machine, running, names_by_id)
+    for table, word, user in (*_used_by_files(service), *running):
         name = names_by_id[table].get(word, word)
         if not is_os_account(name):
             use(table, name, user)

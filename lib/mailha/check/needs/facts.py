@@ -9,8 +9,8 @@ from typing import Collection, Iterable, Iterator, Mapping
 
 from mailha.check.cluster import Situation
 from mailha.check.fact_types import NeedsFacts
-from mailha.check.needs import (accounts, interfaces, locales, paths, programs, resolver, sources,
-                                sudo)
+from mailha.check.needs import (accounts, interfaces, locales, lost_accounts, paths, programs,
+                                resolver, sources, sudo)
 from mailha.check.settled_paths import SettledPaths
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import on_same_node
@@ -56,10 +56,19 @@ def add_site(machine: Machine, cib: Cib, facts: NeedsFacts) -> None:
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
-    """Yield what the active node of a pair uses and the standby lacks."""
+    """Yield the lost accounts, and what the active node of a pair uses and the standby lacks."""
+    facts = {node: own.needs for node, own in situation.facts.items() if own.needs}
+    yield from find_lost_accounts(facts)
     if situation.is_pair:
-        facts = {node: own.needs for node, own in situation.facts.items() if own.needs}
         yield from compare(facts, situation.active_nodes, situation.facts[situation.here].groups)
+
+
+def find_lost_accounts(facts: Mapping[str, NeedsFacts]) -> Iterator[Finding]:
+    """Yield the accounts that a node has lost while its services run with them."""
+    for node, own in facts.items():
+        for lost in own.accounts.lost:
+            numbers = [other.accounts.ids[lost.table].get(lost.name) for other in facts.values()]
+            yield lost_accounts.finding(lost, node, is_on_standby=lost.number in numbers)
 
 
 def compare(facts: Mapping[str, NeedsFacts], active_nodes: Collection[str],
