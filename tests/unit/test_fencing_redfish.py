@@ -42,9 +42,9 @@ class RedfishConnection:
         pass
 
 
-def make_bmc(*answers):
+def make_bmc(*answers, ip="192.0.2.1"):
     settings = FenceSettings(fence_bmc_redfish.AGENT, {
-        "ip": "192.0.2.1", "username": "fencing", "password": "x", "systems_uri": "/system"})
+        "ip": ip, "username": "fencing", "password": "x", "systems_uri": "/system"})
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(fence_bmc_redfish, "RedfishConnection",
                       lambda *words: RedfishConnection(*answers))
@@ -99,6 +99,14 @@ def test_transient_errors_are_marked_for_retry(status, kind, transient):
     with pytest.raises(kind) as failed:
         make_bmc((200, SYSTEM), (status, {})).set_power(False)
     assert failed.value.transient is transient
+
+
+@pytest.mark.parametrize("ip, is_name", [
+    ("bmc1.example.com", True), ("192.0.2.1", False), ("2001:db8::1", False)])
+def test_bmc_that_does_not_know_its_name_is_to_be_called_by_address(ip, is_name):
+    with pytest.raises(FencingFailed, match="HTTP 400") as failed:
+        make_bmc((400, {}), ip=ip)
+    assert ("set ip to the BMC's address" in failed.value.remedy) is is_name
 
 
 def test_redirect_is_followed_on_the_same_bmc():

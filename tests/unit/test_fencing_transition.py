@@ -153,6 +153,13 @@ def test_unreachable_bmc_fails_early_for_the_next_device() -> None:
     assert node.count("login failed") < 12
 
 
+def test_bmc_without_a_free_session_is_retried_until_deadline() -> None:
+    node = Node()
+    node.login_failures = [SessionsExhausted("192.0.2.7 has no free session")] * 100
+    assert off(node).code == 1
+    assert deadline.CONTACT_TIMEOUT + 5 < node.clock.now - 1000 <= LIMIT
+
+
 def test_bmc_that_responded_once_is_retried_until_deadline() -> None:
     node = Node()
     node.read_failures = [NoResponse("192.0.2.7 answers no more")]

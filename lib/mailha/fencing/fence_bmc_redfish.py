@@ -105,6 +105,7 @@ class Redfish:
         """Find the node's system and read it. Raises FencingFailed."""
         self._connection = RedfishConnection(settings)
         self._name = settings.address()
+        self._is_called_by_name = not re.fullmatch(r"[\d.]+|.*:.*", settings["ip"])
         self._user = settings["username"]
         self._password = settings.secret("password")
         uri = settings["systems_uri"] or f"{settings['redfish_uri'].rstrip('/')}/Systems"
@@ -270,6 +271,9 @@ class Redfish:
                 return self._login_failed(response)
             return SessionLost(f"{self._name} {problem}: {self._user_label} is no longer logged in")
         reason = f"{self._name} {problem}: {_error_text(response)}"
+        if response.status == 400 and self._is_called_by_name:
+            # iDRAC 9 refuses each request for a host name that it does not know.
+            return FencingFailed(reason, remedy="set ip to the BMC's address, not to its name")
         if response.status == 403:
             return PrivilegeTooLow(reason, remedy=f"give {self._user_label} the Operator role")
         if response.status == 404:

@@ -19,7 +19,7 @@ from typing import Callable, TypeVar
 from mailha.fencing.deadline import Deadline, Phases
 from mailha.fencing.declaration import PowerSession
 from mailha.fencing.failures import (FenceTimedOut, FencingFailed, LoginRefused,
-                                     PowerCommandRefused, PrivilegeTooLow)
+                                     PowerCommandRefused, PrivilegeTooLow, SessionsExhausted)
 
 OFF_READING_INTERVAL = 0.5
 """Guarantee: two "off" readings, this many seconds apart, prove that a node is off."""
@@ -123,8 +123,9 @@ class Power:
                 if not is_transient:
                     raise
                 self.close()
-                remaining = self.deadline.contact_time_left() if self.session == 0 \
-                    else self.deadline.end - self.deadline.clock()
+                has_answered = self.session > 0 or isinstance(failure, SessionsExhausted)
+                remaining = self.deadline.end - self.deadline.clock() if has_answered \
+                    else self.deadline.contact_time_left()
                 if remaining <= pause + MIN_LOGIN_TIME:
                     raise
                 last_failure = failure
