@@ -191,7 +191,7 @@ def test_constraint_is_not_added_while_another_process_changes_it(cluster):
     """The guard's monitor could remove it, because it has just seen the copies in sync."""
     seen = []
     locks = cluster.machine.files.locked_by_others
-    locks.add(f"{mirrors.DIRECTORY}/drbd-mail")
+    locks.add(f"{mirrors.LOCK_DIRECTORY}/mailha-mail")
     cluster.machine.clock.after(5, lambda: seen.append(cluster.constraints))
     cluster.machine.clock.after(6, locks.clear)
     assert cluster.call("fence") == PEER_OUTDATED

@@ -16,7 +16,7 @@ from situations import with_fact
 from mailha.check import mailboxes as findings
 from mailha.products.cyrus import damaged_mailboxes, index
 from mailha.products.cyrus.index import IndexUnknown, LockedIndex
-from mailha.products.cyrus.mailboxes import names
+from mailha.products.cyrus.mailboxes import MailboxList, names, running
 from mailha.products.product import MailboxState
 
 REPAIR_UNIT = "mailha-mailboxes@server1.service"
@@ -86,6 +86,15 @@ def test_unknown_or_otherwise_damaged_index_is_left_alone(tmp_path):
         path.write_bytes(content)
         assert not index.is_damaged(str(path))
     assert not index.is_damaged(str(tmp_path / "gone"))
+
+
+def test_cyrus_quota_is_found_under_red_hats_name(node):
+    assert node.start().code == 0
+    for program in ("/usr/sbin/quota", "/usr/sbin/cyr_quota"):
+        node.machine.files.put(program, b"\x7fELF")
+        node.machine.children.answer([program], stdout=program.encode())
+    mailbox_list = MailboxList(node.machine, running(node.machine, "server1"), 10)
+    assert mailbox_list.run("quota", "-f") == "/usr/sbin/cyr_quota"
 
 
 def test_mailbox_list_of_old_and_new_releases_is_parsed():

@@ -27,6 +27,9 @@ AGENT = "ocf:linbit:drbd"
 
 DIRECTORY = "/run/mailha"
 
+LOCK_DIRECTORY = "/run/drbd"
+"""With SELinux, DRBD's handler may only read what the agents create in DIRECTORY."""
+
 GUARD_TIMEOUT = 1.5
 """Timeout for each query that the guard makes here, in seconds.
 
@@ -84,8 +87,8 @@ def promoted_role(configuration: Cib) -> str:
 @contextlib.contextmanager
 def locked(machine: Machine, resource: str) -> Iterator[None]:
     """Lock the constraint against other local processes. Raises errors.Failed if it is locked."""
-    machine.files.make_directory(DIRECTORY, 0o755)
-    lock = machine.files.lock(f"{DIRECTORY}/drbd-{resource}")
+    machine.files.make_directory(LOCK_DIRECTORY, 0o700)
+    lock = machine.files.lock(f"{LOCK_DIRECTORY}/mailha-{resource}")
     if lock is None:
         raise errors.Failed("another process is changing the constraint")
     try:

@@ -190,8 +190,12 @@ class MailboxList:
         prefix = self._master_directory.rpartition("/")[0]
         search_path = [self._master_directory, *profile.PROGRAM_DIRECTORIES, f"{prefix}/sbin",
                        "/usr/sbin"]
-        return next((path for path in (f"{directory}/{name}" for directory in search_path)
-                     if self._machine.files.exists(path)), name)
+        # Red Hat renames quota to cyr_quota, because another package has that name.
+        for program in (f"cyr_{name}", name):
+            for directory in search_path:
+                if self._machine.files.exists(f"{directory}/{program}"):
+                    return f"{directory}/{program}"
+        return name
 
 
 def _owner(machine: Machine, directory: str) -> str:
