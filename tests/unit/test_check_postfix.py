@@ -8,7 +8,7 @@ from configurations import configuration
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 from test_check import CYRUS, GUARD, IP, MAIL, disk, facts, findings_of, group, primitive, situation
 
-from mailha.check import companions, postfix
+from mailha.check import companions, keepalive, postfix
 from mailha.cluster import cib
 
 UNITS = ("postfix.service", "postfix@-.service")
@@ -48,6 +48,16 @@ def test_postfix_only_on_the_active_node_is_a_warning(units):
 def test_postfix_on_each_node_is_a_note():
     """Queued mail waits on a dead node, but the cluster is safe. The Kopano example does this."""
     assert check(postfix_at(), postfix_at())["postfix"].level == "note"
+
+
+@pytest.mark.parametrize("seconds, standby, is_reported", [
+    ("7200", "0.0.0.0", True), ("30", "0.0.0.0", False), ("7200", "127.0.0.1", False)])
+def test_postfix_on_each_node_needs_an_early_keepalive(seconds, standby, is_reported):
+    machine = FakeMachine()
+    machine.files.put("/proc/sys/net/ipv4/tcp_keepalive_time", f"{seconds}\n".encode())
+    alice = facts("alice", neighbours=postfix_at(standby), keepalive=keepalive.collect(machine))
+    findings = findings_of(situation(MAIL, alice=alice, bob=facts("bob", neighbours=postfix_at())))
+    assert ("keepalive" in findings) is is_reported
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])

@@ -187,6 +187,24 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
     return any(fnmatch(name, pattern) for pattern in patterns)
 
 
+def active_units(machine: Machine) -> set[str]:
+    """Return the active services and timers. Raises errors.Failed."""
+    output = machine.children.run(LIST_ACTIVE, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
+    return {line.split()[0] for line in output.splitlines() if line.strip()}
+
+
+def wanted_units(machine: Machine) -> dict[str, set[str]]:
+    """Return the enabled units, by the unit that starts them."""
+    # Read the links directly: 'systemctl list-unit-files' takes seconds on a busy node.
+    wanted: dict[str, set[str]] = {}
+    for directory in BOOT_LINK_DIRECTORIES:
+        for name in machine.files.names(directory):
+            target, _, kind = name.rpartition(".")
+            if kind in ("wants", "requires"):
+                wanted.setdefault(target, set()).update(machine.files.names(f"{directory}/{name}"))
+    return wanted
+
+
 def _units(machine: Machine, managed_patterns: Sequence[str], on_demand_units: Sequence[str]
            ) -> Iterator[tuple[str, CompanionFacts]]:
     """Yield services and timers that are running, start at boot, or are started by the cluster.
@@ -194,13 +212,8 @@ def _units(machine: Machine, managed_patterns: Sequence[str], on_demand_units: S
     managed_patterns: patterns for the units that the cluster manages, which are left out.
     on_demand_units: the units that an agent starts when it needs them.
     """
-    output = machine.children.run(LIST_ACTIVE, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
-    active = {line.split()[0] for line in output.splitlines() if line.strip()}
-    # Read the links directly: 'systemctl list-unit-files' takes seconds on a busy node.
-    enabled = {name for directory in BOOT_LINK_DIRECTORIES
-               for wants in machine.files.names(directory)
-               if wants.endswith((".wants", ".requires"))
-               for name in machine.files.names(f"{directory}/{wants}")}
+    active = active_units(machine)
+    enabled: set[str] = set().union(*wanted_units(machine).values())
     names = [name for name in sorted({*active, *enabled, *on_demand_units})
              if name.endswith((".service", ".timer")) and "@." not in name
              and not _matches(name, managed_patterns)

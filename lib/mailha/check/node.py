@@ -148,6 +148,8 @@ class Facts:
     sync, outdated: see mailha.check.config_sync.
     fence_secrets: for each fencing device, why Pacemaker cannot load its secrets here.
     orphans: see mailha.check.orphans.
+    stray_units: see mailha.check.stray_units.
+    keepalive: see mailha.check.keepalive.
     link_check: see mailha.check.link_check.
     unknown: the checks that could not be done.
     """
@@ -173,6 +175,8 @@ class Facts:
     certificates: dict[str, float] = field(default_factory=dict)
     block_lists: list[str] = field(default_factory=list)
     neighbours: dict[str, CompanionFacts] | None = None
+    stray_units: list[str] = field(default_factory=list)
+    keepalive: int = 0
     waiting: WaitingMail | None = None
     one_node: list[str] = field(default_factory=list)
     dangers: list[list[str]] = field(default_factory=list)

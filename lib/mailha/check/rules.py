@@ -29,6 +29,7 @@ from mailha.check import (
     flow,
     groups,
     hidden_mail,
+    keepalive,
     link_check,
     linked_data,
     listeners,
@@ -56,6 +57,7 @@ from mailha.check import (
     space,
     standby,
     standby_files,
+    stray_units,
     system,
     timeouts,
     watch_settings,
@@ -151,6 +153,10 @@ def _promotion(here: Inspection) -> object:
     return drbd_promotion.collect(here.machine, here.cib, here.facts.unknown)
 
 
+def _stray_units(here: Inspection) -> object:
+    return stray_units.collect(here.machine, here.cib, here.facts.units)
+
+
 def _sync(here: Inspection) -> object:
     return config_sync.collect(here.machine, here.cib)
 
@@ -204,6 +210,8 @@ TABLE = (
     Rule("unwritable", _of_cluster(writing.collect), writing.find_problems),
     Rule("one_node", collecting.one_node_list),
     Rule("neighbours", collecting.companion_facts, postfix.find_problems),
+    Rule("stray_units", _stray_units, stray_units.find_problems),
+    Rule("keepalive", _of_machine(keepalive.collect), keepalive.find_problems),
     Rule("waiting", _of_machine(local_mail.collect), local_mail.find_problems, Scope.MACHINE),
     Rule(find_problems=nodes.find_wrong_clocks),
     Rule("dangers", _dangers, settings.find_problems, Scope.MACHINE),
