@@ -19,7 +19,7 @@ esac
 cluster() { pcs -f "$file" "$@"; }
 
 cluster resource create --no-default-ops bluemind_config ocf:mailha:config-sync \
-    profile=bluemind generation_dir=/var/spool/bm-docs \
+    profile=bluemind generation_dir=/var/spool/bm-docs include=/etc/postfix/main.cf \
     op start interval=0s timeout=60s stop interval=0s timeout=40s on-fail=ignore \
        monitor interval=30s timeout=60s \
     meta critical=false migration-threshold=INFINITY failure-timeout=2min

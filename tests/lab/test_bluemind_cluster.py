@@ -151,12 +151,12 @@ def test_update_on_standby_starts_and_writes_nothing(site: Site) -> None:
 # -- the procedure of the man page --------------------------------------------------------------
 
 def install(site: Site, node: str, block: str, version: str) -> None:
-    """Simulate "apt-get upgrade" with dpkg, because the lab has no package archive."""
-    assert "apt-get upgrade" in runbooks.script(block)
+    """Simulate "apt-get full-upgrade" with dpkg, because the lab has no package archive."""
+    assert "apt-get full-upgrade" in runbooks.script(block)
     site.sh(node, f"dpkg -i /var/cache/bluemind/{version}/*.deb")
 
 
-def update(site: Site, version: str, *, wizard: bool) -> None:
+def update(site: Site, version: str) -> None:
     """Follow the update procedure."""
     active, standby = site.active, site.standby
     assert "partition with quorum" in site.run_runbook("night.look", on=active)
@@ -172,12 +172,10 @@ def update(site: Site, version: str, *, wizard: bool) -> None:
     site.run_runbook("update-bluemind.accept", on=active)
     site.run_runbook("update-bluemind.restart", on=active)
     query_state = runbooks.script("update-bluemind.state")
-    if wizard:
-        wait_for("the upgrade to be due",
-                 lambda: "UPGRADE" in site.sh(active, query_state, check=False))
-        # The setup wizard sends this request after the administrator's confirmation.
-        site.sh(active, "curl -s -X POST "
-                        "http://127.0.0.1:8090/api/system/installation/_upgrade")
+    wait_for("the upgrade to be due",
+             lambda: "UPGRADE" in site.sh(active, query_state, check=False))
+    # The setup wizard sends this request after the administrator's confirmation.
+    site.sh(active, "curl -s -X POST http://127.0.0.1:8090/api/system/installation/_upgrade")
     wait_for("BlueMind", lambda: "CORE_STATE_RUNNING" in site.sh(active, query_state, check=False))
     assert site.run_runbook("update-bluemind.versions", on=active) == site.run_runbook(
         "update-bluemind.versions", on=standby)
@@ -201,7 +199,7 @@ def newer(site: Site) -> List[str]:
 
 @pytest.mark.release
 def test_update_to_new_build(site: Site) -> None:
-    update(site, newer(site)[0], wizard=False)
+    update(site, newer(site)[0])
 
 
 @pytest.mark.release
@@ -231,7 +229,7 @@ def _runs(site: Site, node: str) -> bool:
 
 @pytest.mark.release
 def test_update_to_new_release(site: Site) -> None:
-    update(site, newer(site)[1], wizard=True)
+    update(site, newer(site)[1])
 
 
 # -- faults -------------------------------------------------------------------------------------

@@ -31,7 +31,8 @@ def test_older_software_never_opens_newer_data(mailnode: Node, before: str, afte
     mailnode.refuses(5, after, "older", before, "--restored")
 
 
-@pytest.mark.parametrize("before, after", [("4.9.2-1", "4.10.0-1"), ("4.9.2-1", "5.1.0-1")])
+@pytest.mark.parametrize("before, after", [("4.9.2-1", "4.9.10-1"), ("4.9.2-1", "4.10.0-1"),
+                                           ("4.9.2-1", "5.1.0-1")])
 def test_newer_release_waits_for_approval(mailnode: Node, before: str, after: str) -> None:
     mailnode.install(before)
     mailnode.started().stops()
@@ -44,11 +45,14 @@ def test_newer_release_waits_for_approval(mailnode: Node, before: str, after: st
         assert release.accepted_version(mailnode.machine, mailnode.resource) is None  # type: ignore
 
 
-def test_newer_build_of_the_same_release_starts(mailnode: Node) -> None:
+def test_refused_newer_build_leaves_the_data_to_the_other_node(mailnode: Node) -> None:
+    """bm-core would enter UPGRADE, and serve no mail."""
     mailnode.started().stops()
     mailnode.install("4.9.10-1")
+    mailnode.refuses(5, "4.9.10-1", "mailha accept-version bluemind_services")
+    mailnode.install("4.9.2-2")
     mailnode.started()
-    assert mailnode.last_run() == "4.9.10-1"
+    assert mailnode.last_run() == "4.9.2-2"
 
 
 def test_approval_covers_only_one_version(mailnode: Node) -> None:

@@ -395,7 +395,7 @@ def test_show_explains_blocked_starts_and_enabled_units() -> None:
     assert "starts only while its resource is active on this node" in joined
     assert "If 'crm_mon -1r' shows it as stopped on all nodes," in joined
     assert "'crm resource start leaves'" in joined and "'pcs resource enable leaves'" in joined
-    assert "\n    systemctl disable kopano-server.service\n" in text
+    assert "systemctl disable" not in text
 
 
 def test_show_reports_orphaned_guards() -> None:

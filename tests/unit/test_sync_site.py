@@ -64,6 +64,19 @@ def start_sender(node: SyncNode, generation: int = 1) -> SyncSource:
     return SyncSource(node.machine, RESOURCE)
 
 
+def test_blueminds_repository_follows_but_no_other(alice: SyncNode, bob: SyncNode) -> None:
+    """BlueMind's console changes it before each update, and only on the active node."""
+    own, other = "/etc/apt/sources.list.d/bm.list", "/etc/apt/sources.list.d/backports.list"
+    for path in (own, other):
+        bob.write(path, "old")
+        alice.write(path, "new")
+    assert send(alice, bob) == {}
+    assert (bob.read(own), bob.read(other)) == ("new", "old")
+    assert not bob.path("/etc/yum.repos.d").exists()
+    by_hand = select(alice.machine, SyncSettings(RESOURCE, "alice", 1, profile="bluemind"))
+    assert not by_hand.why_not(own) and by_hand.why_not(other)
+
+
 @pytest.mark.parametrize("path", [
     "/etc/cron.d/job", "/usr/local/bin/tool", "/opt/tool/a", "/root/.my.cnf", "/etc/mailname",
     "/etc/ssl/private/ssl-cert-snakeoil.key", "/etc/systemd/system/mailhandler.service",

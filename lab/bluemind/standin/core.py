@@ -76,9 +76,10 @@ class Core:
             return "STOPPING"
         if not self._started:
             return "STARTING"
-        ours = installed.release(installed.text(installed.VERSION))
-        theirs = installed.release(installed.text(installed.SCHEMA))
-        return "UPGRADE" if theirs < ours else "RUNNING"
+        # InstallationService.getVersion compares the whole versions, from 4.1 to 5.1.
+        ours = installed.text(installed.VERSION).strip()
+        theirs = installed.text(installed.SCHEMA).strip()
+        return "RUNNING" if theirs == ours else "UPGRADE"
 
     def is_running(self) -> bool:
         """Return True if IMAP, POP and LMTP may be used."""

@@ -10,7 +10,7 @@ INI = f"{DIRECTORY}/bm.ini"
 
 VERSION = "/usr/share/bm-core/version"
 SCHEMA = "/var/spool/bm-hollowed/schema.version"
-"""The release that last opened the data. The real BlueMind reads it from PostgreSQL."""
+"""The version that last opened the data. The real BlueMind reads it from PostgreSQL."""
 
 
 def text(path: str) -> str:
@@ -42,5 +42,5 @@ def is_installed() -> bool:
 
 
 def release(version: str) -> "tuple[int, ...]":
-    """Return the numbers of "4.9.2" that the schema of the database depends on: (4, 9)."""
+    """Return the release of a version: (4, 9) for "4.9.2"."""
     return tuple(int(part) for part in version.strip().split(".")[:2] if part.isdigit())

@@ -87,7 +87,7 @@ def _show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
 
 
 def _explain(machine: Machine, terminal: Terminal, states: Sequence[GuardState]) -> None:
-    """Explain which units cannot start, which can be disabled, and which guards are orphaned."""
+    """Explain which units cannot start, and which guards are orphaned."""
     inactive = sorted({state.owner for state in states if not (state.problem or state.is_active)})
     if inactive:
         terminal.say()
@@ -96,14 +96,6 @@ def _explain(machine: Machine, terminal: Terminal, states: Sequence[GuardState])
                      f"active here: {', '.join(inactive)}. If 'crm_mon -1r' shows it as stopped on "
                      f"all nodes, run 'crm resource start {inactive[0]}' or 'pcs resource enable "
                      f"{inactive[0]}'.")
-    # Skip "enabled-runtime" units, such as postfix@- and postgresql@15-main: a systemd generator
-    # enables them, so 'systemctl disable' would have no effect.
-    enabled = [state.unit for state in states if state.at_boot == "enabled"]
-    if enabled:
-        terminal.say()
-        terminal.say("Some units are enabled at boot, but their guards block the start. To disable "
-                     "them:")
-        terminal.line(f"    systemctl disable {shlex.join(enabled)}")
     for name in guards.orphans(machine, (state.owner for state in states)):
         units = [state.unit for state in states if state.owner == name]
         terminal.say()

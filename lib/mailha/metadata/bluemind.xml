@@ -31,7 +31,7 @@ start starts the units in dependency order, and returns when every service is re
 bluemind.target. If an administrator has set bm-core to UPGRADE, MAINTENANCE, CLONING or DEMOTED,
 start succeeds with a warning. It refuses to start if STONITH does not work, if a disk or the
 address is missing, if bm.ini, bm-core.tok or mcast.id is missing, if the node is a clone in
-BlueMind's own replication, or if the software is older than the data. A newer release needs
+BlueMind's own replication, or if the software is older than the data. Each newer version needs
 'mailha accept-version RESOURCE', because BlueMind then upgrades its database irreversibly.
 
 monitor checks units, processes, listening sockets and the state of bm-core (depth 0), and also the
@@ -66,7 +66,7 @@ reports success and starts nothing. The guard stays after a stop, after a reboot
 resource is deleted. To remove it, run 'mailha guards off RESOURCE' on each node.
 
 Because of the guards, a package update on the standby starts nothing.
-Disable the units to avoid a warning. Leave bm-iptables enabled: start runs it and bm-pimp
+Leave the units inside bluemind.target enabled, and also bm-iptables: start runs it and bm-pimp
 before the services. The resource does not run other units, such as memcached and telegraf.</longdesc>
 <shortdesc lang="en">Runs the services of a BlueMind mail server</shortdesc>
 <parameters>

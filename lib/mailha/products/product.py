@@ -25,6 +25,7 @@ from mailha.node.packages import Version
 from mailha.node.systemd import Unit
 from mailha.products.counters import CounterFile, DatabaseCounters
 from mailha.products.mail_store import MailStore
+from mailha.services import release
 from mailha.services.service import Service
 
 
@@ -124,6 +125,8 @@ class Product:
     """The service that upgrades the data, or the only service. Before this service starts, the
     agent compares the installed version with the one that ran last.
     """
+    upgrades_at_each_build: bool = False
+    """True if each newer version upgrades the data, and not only a new release."""
     has_mailboxes: bool = True
     """True for a mail server. Other products move with a mail server."""
     needs: Sequence[Product] = ()
@@ -227,6 +230,10 @@ class Product:
         A resource that specifies no services runs all of them.
         """
         return not services or self.version_service in services
+
+    def needs_approval(self, installed: Version, last: Version) -> bool:
+        """Return True if the installed version would upgrade the data of the one that ran last."""
+        return release.needs_approval(installed, last, for_each_build=self.upgrades_at_each_build)
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
         """Return the possible data directories of a resource; none or several if uncertain."""

@@ -36,6 +36,11 @@ MAX_RECORD_SIZE = 4096
 APPROVAL_DIRECTORY = "/var/lib/mailha/accepted"
 
 
+def needs_approval(installed: Version, last: Version, *, for_each_build: bool) -> bool:
+    """Return True if the installed version would upgrade the data of the one that ran last."""
+    return last.older(installed) if for_each_build else installed.newer_release(last)
+
+
 class VersionCheck:
     """Compares the installed version with the version that last ran on the data.
 
@@ -43,16 +48,18 @@ class VersionCheck:
     product: the product's name in messages.
     software: the product's name in the record.
     directory: the data directory. The default is the 'data_dir' parameter.
+    for_each_build: each newer version counts as a new release.
     """
 
     def __init__(self, call: Call, machine: Machine, installed: Version, *, product: str,
-                 software: str, directory: str = "") -> None:
+                 software: str, directory: str = "", for_each_build: bool = False) -> None:
         self._call = call
         self._machine = machine
         self._installed = installed
         self._product = product
         self._software = software
         self._directory = directory or call.parameters["data_dir"]
+        self._for_each_build = for_each_build
         self._accepted = False
         self._previous: Record | None = None
 
@@ -92,7 +99,8 @@ class VersionCheck:
                 f"{self._product} {self._installed} on this node is older than {last_run.version}, "
                 f"which ran on this data on node '{last_run.node}'",
                 remedy=update_remedy(self._installed, last_run.version, self._call.resource))
-        if not self._installed.newer_release(last_run.version):
+        if not needs_approval(self._installed, last_run.version,
+                              for_each_build=self._for_each_build):
             return
         if not self._is_accepted():
             raise errors.NotAllowedHere(

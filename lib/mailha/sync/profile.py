@@ -59,6 +59,8 @@ class ConfigurationProfile(NamedTuple):
     summary: a description for the manual.
     directories: the directories to replicate recursively.
     files: individual files to replicate; they need not exist.
+    repositories: like `files`, for the package sources that the product rewrites. They are copied
+        with profile=site too.
     never: patterns for node-specific files, each with the reason.
     packages: fnmatch(3) patterns for the packages whose versions must match on all nodes.
     services: the services to reload on the standby, keyed by the name that the sender passes to the
@@ -71,6 +73,7 @@ class ConfigurationProfile(NamedTuple):
     summary: str
     directories: tuple[str, ...]
     files: tuple[str, ...] = ()
+    repositories: tuple[str, ...] = ()
     never: tuple[tuple[str, str], ...] = ()
     packages: tuple[str, ...] = ()
     services: Mapping[str, ReloadedService] = {}

@@ -184,7 +184,8 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
     profile=site, also raises the same errors as mailha.services.contents.read() and select_site().
     """
     product = profile(settings)
-    directories, files = (list(product.directories), list(product.files)) if product else ([], [])
+    directories = list(product.directories) if product else []
+    files = [*product.files, *product.repositories] if product else []
     absolute = _Rules(rule for rule in NEVER if rule.absolute)
     for text in settings.include:
         path = text.rstrip("/")
@@ -225,7 +226,8 @@ def select_site(machine: Machine, contents: Contents) -> Selection:
     # that a rule excludes.
     rules = _Rules([*NEVER_IN_SITE, *never])
     directories: list[str] = []
-    files: list[str] = []
+    product = PROFILES.get(contents.server)
+    files = list(product.repositories) if product else []
     for text in (*(path + "/" for path in SITE_DIRECTORIES), *contents.files):
         path = text.rstrip("/")
         if rules.reason(path):

@@ -17,6 +17,7 @@ PROFILE = ConfigurationProfile(
     summary="/etc, /var/lib/bm-ca, and the other files that BlueMind's documentation lists",
     directories=("/etc", "/var/lib/bm-ca"),
     files=("/usr/share/bm-elasticsearch/config/elasticsearch.yml",),
+    repositories=("/etc/apt/sources.list.d/bm.list", "/etc/yum.repos.d/bm.repo"),
     never=(
         ("/etc/bm/bm-core.disabled", "BlueMind writes it when it demotes this node"),
         ("/etc/bm/continuous.clone", _STATE),

@@ -70,7 +70,7 @@ class BlueMindValidation(Validation):
         if self.version is None or all(entry.name != profile.CORE for entry in group.services):
             return None
         return VersionCheck(self._call, self._machine, self.version, product="BlueMind",
-                            software=profile.SOFTWARE)
+                            software=profile.SOFTWARE, for_each_build=True)
 
     def package(self, name: str) -> str:
         """Return the package for a service. It has the same name as the unit."""

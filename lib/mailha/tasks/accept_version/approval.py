@@ -62,7 +62,7 @@ def approve(machine: Machine, resource: ManagedResource, *, restored: bool) -> A
                 f"{last_run.version}, which ran on this data on node '{last_run.node}', so an "
                 "approval cannot help",
                 remedy=release.update_remedy(installed, last_run.version, resource.name))
-    elif last_run is not None and not installed.newer_release(last_run.version):
+    elif last_run is not None and not resource.product.needs_approval(installed, last_run.version):
         return ApprovalResult(installed, last_run, history, is_needed=False)
     release.accept(machine, resource.name, installed, restored=restored)
     return ApprovalResult(installed, last_run, history, is_needed=True)

@@ -257,7 +257,7 @@ class ExtractedBackup:
                     if _owner(self.files, path) == os.geteuid():
                         raise errors.Failed(problem, remedy=remedy)
                     self.refuse(path, problem, remedy, "distrust the record, which is not root's,")
-                if installed.newer_release(saved):
+                if product.needs_approval(installed, saved):
                     self.refuse(VERSION, problem, "install that release", "let it convert the data")
                     newer[product] = installed
         return newer
