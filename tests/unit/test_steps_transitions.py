@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
+import queue
 import types
 
 import pytest
 from scripted_node import ScriptedNode
 
 from mailha.common import errors
-from mailha.steps import transitions
+from mailha.steps import progress, transitions
 
 PENDING_MONITOR = """<lrm_rsc_op id="sync_monitor_30000" operation="monitor" interval="30000"
 transition-key="31:7:0:a" call-id="-1" rc-code="193" op-status="-1" last-rc-change="100"/>"""
@@ -34,7 +35,7 @@ def seconds_waited(monkeypatch):
     def wait(snapshot):
         node = ScriptedNode("alice", {transitions.SNAPSHOT: f"<snapshot>{snapshot}</snapshot>"})
         monkeypatch.setattr(transitions, "time",
-                            types.SimpleNamespace(monotonic=lambda: len(node.ran)))
+                            types.SimpleNamespace(monotonic=lambda: len(node.ran), time=lambda: 140))
         transitions.wait_for(node, ["imapd"], ["sync"])
         return len(node.ran) - 1
 
@@ -60,3 +61,22 @@ def test_companion_delays_a_task_for_a_limited_time(seconds_waited, snapshot):
 def test_timeout_names_what_pacemaker_waits_for(seconds_waited, snapshot, words):
     with pytest.raises(errors.Failed, match=words):
         seconds_waited(snapshot)
+
+
+PENDING_STOP = PENDING_MONITOR.replace('"monitor" interval="30000"', '"stop" interval="0"')
+
+
+@pytest.mark.parametrize("snapshot, text", [
+    (history(PENDING_STOP) + start("imapd"), "stopping sync on bob, 40 s"),
+    (FENCING + start("imapd"), "fencing bob"),
+    (history(PENDING_MONITOR) + start("imapd"), "in progress")])
+def test_progress_names_the_pending_action(seconds_waited, monkeypatch, snapshot, text):
+    monkeypatch.setattr(progress, "SHORTEST_PAUSE", 0.001)
+    monkeypatch.setattr(progress, "LONGEST_PAUSE", 0.001)
+    lines = queue.Queue()
+    with progress.reported(lines.put, lambda: ""):
+        with pytest.raises(errors.Failed):
+            seconds_waited(snapshot)
+        for _ in range(lines.qsize() + 1):      # these may be older than the first snapshot
+            lines.get(timeout=60)
+        assert lines.get(timeout=60).endswith(f"] {text}")

@@ -19,6 +19,7 @@ from mailha.common import errors
 from mailha.pair.node import Node
 from mailha.prove import scheduler
 from mailha.prove.scheduler import FENCE_OPERATION
+from mailha.steps import progress
 
 SERVING_TIMEOUT = 900.0
 """Seconds to wait for the cluster to start the site. Databases may need to recover first."""
@@ -46,14 +47,20 @@ It is longer while Pacemaker is acting, because each simulation takes the CPU fr
 
 _BOOKKEEPING = ("notify", "cancel", "clear_failcount", "delete", "lrm_delete")
 
+_VERBS = {"start": "starting", "stop": "stopping", "promote": "promoting", "demote": "demoting"}
+
 
 class OpenAction(NamedTuple):
-    """An action that Pacemaker is running or has planned."""
+    """An action that Pacemaker is running or has planned.
+
+    began: when it began, in seconds since 1970; 0 if it is only planned.
+    """
 
     operation: str
     resource: str
     node: str
     is_recurring: bool
+    began: int = 0
 
 
 def wait_for(node: Node, resources: Collection[str], companions: Collection[str] = ()) -> None:
@@ -81,6 +88,7 @@ def _wait(
             action for action in everything if is_awaited(action) or action.resource in companions
         ]
         required = [action for action in actions if is_awaited(action) and not action.is_recurring]
+        progress.note(describe(everything, time.time()) if actions else "")
         now = time.monotonic()
         if not lost:
             last_without_fencing = now
@@ -100,6 +108,19 @@ def _wait(
             last_busy = now
         elif not actions or now - last_busy > COMPANION_TIMEOUT:
             return
+
+
+def describe(actions: Collection[OpenAction], now: float) -> str:
+    """Return the action that has run for the longest time, or a fencing; "" if there is none."""
+    running = [action for action in actions if action.began and not action.is_recurring]
+    if running:
+        oldest = min(running, key=lambda action: action.began)
+        verb = _VERBS.get(oldest.operation, "checking")
+        return f"{verb} {oldest.resource} on {oldest.node}, {max(0, now - oldest.began):.0f} s"
+    for action in actions:
+        if action.operation == FENCE_OPERATION:
+            return f"fencing {action.node}"
+    return ""
 
 
 def _open_actions(node: Node) -> Iterator[OpenAction]:
@@ -124,6 +145,7 @@ def _running_actions(state: Element) -> Iterator[OpenAction]:
                     history.get("id", "").partition(":")[0],
                     state.get("uname", ""),
                     status.number(entry, "interval") > 0,
+                    status.number(entry, "last-rc-change"),
                 )
 
 
