@@ -7,7 +7,9 @@ Run with -s to see how long each outage lasts.
 from __future__ import annotations
 
 import contextlib
+import json
 import os
+import re
 import shutil
 import time
 from pathlib import Path
@@ -230,3 +232,46 @@ def test_node_that_takes_over_without_a_user_defers(site):
     await_reply(lab, older, "emil", 250)
     for node in (older, newer):
         await_reply(lab, node, "zoe", 550)
+
+
+def test_why_calls_a_crash_of_the_database_an_outage_of_the_mail(site):
+    node = site.active
+    before = site.processes(node)
+    sh(site.lab, node, "systemctl kill --signal=KILL mariadb")
+    wait_for("a new server", lambda: "kopano-server" in restarted(site, node, before))
+    site.all_run(node)
+    sh(site.lab, node, "crm_resource --wait")
+    explanation = words(task(site.lab, node, "why"))
+    assert "Mail was down" in explanation and DATABASE in explanation
+
+
+def queue_messages(lab, node, names):
+    for_each = f"printf 'Message-ID: <%s@test>\\n\\nx\\n' $name | sendmail {USERS[0].email}"
+    sh(lab, node, f"for name in {' '.join(names)}; do {for_each}; done")
+
+
+def test_survivor_delivers_after_a_power_cut_under_a_backlog(site):
+    """The frozen database lets each LMTP session of the standby wait for its reply."""
+    lab, node = site.lab, site.active
+    standby = site.other(node)
+    report = json.loads(task(lab, standby, "check", "--json").stdout)
+    remedies = {finding["node"]: finding["remedy"] for finding in report["findings"]
+                if finding["check"] == "keepalive"}
+    sh(lab, standby, remedies[standby])
+    assert f"{standby} sends the first TCP keepalive" not in words(task(lab, standby, "check"))
+
+    sh(lab, standby, "postconf defer_transports=lmtp; postfix reload")
+    queue_messages(lab, standby, [f"old{number}" for number in range(150)])
+    wait_for("the backlog", lambda: not sh(lab, standby, "ls /var/spool/postfix/maildrop"))
+    sh(lab, standby, "postconf -X defer_transports; postfix reload; postqueue -f")
+    sessions = f"ss -Htno state established 'dport = :{LMTP_PORT}'"
+    wait_for("the sessions", lambda: len(sh(lab, standby, sessions).splitlines()) >= 5)
+    sh(lab, node, "systemctl kill --signal=STOP mariadb")
+    wait_for("idle sessions", lambda: len(re.findall(
+        r"keepalive,(?:2[0-7]|1\d)sec", sh(lab, standby, sessions))) >= 5)
+    lab.poweroff(node)
+    wait_for("the failover", lambda: site.cluster.survivor_runs(standby))
+    begin = time.monotonic()
+    queue_messages(lab, standby, ["new"])
+    wait_for("the new message", lambda: "<new@test>" in kopano.in_database(lab, standby))
+    print(f"a new message is delivered {time.monotonic() - begin:.0f} s after Kopano's start")

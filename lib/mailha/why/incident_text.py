@@ -14,7 +14,7 @@ from mailha.cluster.devices import has_watchdog
 from mailha.cluster.mail_pair import is_mail_pair
 from mailha.cluster.status import JOINING, LEFT, LOST, ONLINE, UNRESPONSIVE, fail_counts, membership
 from mailha.common.errors import join_names
-from mailha.prove.agent_traits import MAIL, PING, PINGD, matches
+from mailha.prove.agent_traits import MAIL, PING, PINGD, STORES, matches
 from mailha.why import active_twice
 from mailha.why.active_twice import ACTIVE_TWICE
 from mailha.why.causes import RESTART, TIME, Cause
@@ -247,6 +247,8 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
         return f"Nothing was interrupted at {time_of_day(incident.began)}, when {causes}."
     mail = [outage for outage in shown if outage.resource in resources
             and matches(resources[outage.resource].type, MAIL)]
+    if mail:
+        mail += _failed_databases(incident)
     shown = mail or [outage for outage in shown if outage.role != PROMOTED] or shown
     names = "Mail" if mail else _format_names({outage.resource for outage in shown},
                                               incident.pe_input)
@@ -263,6 +265,15 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
     return (f"{names} {duration_phrase} for {'about' if is_estimate else 'at least'} "
             f"{max(1, int(ended) - int(began))} s ({time_of_day(began)} to {time_of_day(ended)}), "
             f"because {causes}.")
+
+
+def _failed_databases(incident: Incident) -> list[Outage]:
+    """Return the outages of failed databases. The mail is down before Pacemaker restarts it."""
+    resources = incident.pe_input.resources
+    failed = {cause.change.key[-1] for cause in incident.causes if cause.change.key[0] == FAILURE}
+    databases = {name for name in failed & resources.keys()
+                 if matches(resources[name].type, STORES)}
+    return [outage for outage in incident.outages if outage.resource in databases]
 
 
 def _describe_stops(incident: Incident) -> str:

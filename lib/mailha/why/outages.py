@@ -169,6 +169,9 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
             elif node not in lost:
                 lost.add(node)
                 losses.append((pe_input.when, node, names))
+    for before, pe_input in zip(series, series[1:]):
+        for name, event in _restarts(before, pe_input):
+            events[name].add(event)
     for when in _times_without_inputs(series):
         for resource_events in events.values():
             resource_events.add(ResourceEvent(when, MISSING, ""))
@@ -178,6 +181,32 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
                                              for event in resource_events if event.when <= when)):
                 resource_events.add(ResourceEvent(when, DOWN, node))
     return {name: sorted(resource_events) for name, resource_events in events.items()}
+
+
+def _restarts(before: SchedulerInput, now: SchedulerInput) -> Iterator[tuple[str, ResourceEvent]]:
+    """Yield a DOWN for each resource that has started again on its node between two inputs.
+
+    The start has replaced the stop in the history. The resource was down at least during the start.
+    """
+    if now.gap or now.restarted:
+        return
+    earlier = _starts(before)
+    for (name, node), began in _starts(now).items():
+        if name in services(now) and began > earlier.get((name, node), began):
+            yield name, ResourceEvent(began, DOWN, node)
+
+
+def _starts(pe_input: SchedulerInput) -> dict[tuple[str, str], int]:
+    """Return when each successful start began, by resource and node. Clones are left out."""
+    starts = {}
+    for node, state in pe_input.states.items():
+        for name, history in _histories(state):
+            if name not in pe_input.resources or pe_input.resources[name].is_cloned:
+                continue
+            for operation in history:
+                if operation.get("operation") == "start" and operation.get("rc-code") == "0":
+                    starts[name, node] = number(operation, "last-rc-change")
+    return starts
 
 
 def _times_without_inputs(series: Sequence[SchedulerInput]) -> Iterator[int]:
