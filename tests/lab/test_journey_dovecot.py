@@ -60,7 +60,14 @@ def traffic(lab):
 
 @pytest.fixture
 def node(lab, traffic):
-    """The active node of a healthy pair that receives messages."""
+    """The active node of a healthy pair that receives messages.
+
+    Most stages end with a task, which has just compared the nodes. That takes seconds of CPU time.
+    """
+    wait_for_pair(lab)
+    status = task(lab, "alice", "status")
+    if status.returncode == 0 and re.match(r"Mail flows, and \w+ can take over", status.stdout):
+        return active(lab)
     return healthy(lab)
 
 
@@ -87,6 +94,7 @@ def mebibytes(lab, node):
     return int(sh(lab, node, f"df -m --output=size {MOUNT_POINT}").split()[-1])
 
 
+@pytest.mark.weekly
 def test_site_with_ipv6_and_a_firewall_is_asked_at_most_fourteen_questions(lab):
     """The plan is the last question: see test_journey_cyrus, which also agrees to it."""
     forget = "rm /var/lib/mailha/setup/answers"
@@ -267,6 +275,7 @@ def test_drill_loses_no_message_and_why_explains_it(lab, node):
     assert node in explanation and "fenc" in explanation
 
 
+@pytest.mark.weekly
 def test_takeover_is_refused_while_other_node_responds(lab, node):
     standby = other(lab, node)
     assert "is online" in task(lab, standby, "takeover", "--yes").stderr
@@ -274,6 +283,7 @@ def test_takeover_is_refused_while_other_node_responds(lab, node):
     result = task(lab, node, "takeover", "--yes", answer=f"{standby}\n")
     sh(lab, standby, "systemctl start corosync pacemaker")
     assert result.returncode == 1 and f"{standby} may still be running" in result.stderr
+    healthy(lab)
 
 
 def test_takeover_after_pulled_plug_needs_typed_name(lab, node, traffic):

@@ -14,6 +14,8 @@ from twonode.image import TESTING
 from waiting import wait_for
 from whole_sites import sh, site, words
 
+pytestmark = pytest.mark.release
+
 ANNA, BERT = "anna@shop.example", "bert@shop.example"
 
 WITH_BERT = f"""{SHOP}

@@ -61,6 +61,7 @@ GATE = (
     ("tests/lab/test_journey_kopano.py", "trixie"),
     ("tests/lab/test_journey_exim.py", "bookworm"),
     ("tests/lab/test_journey_docker.py", "bookworm"),
+    ("tests/lab/test_journey_short.py", "bookworm"),
     ("tests/lab/test_spare_busy.py", "bookworm"),
     ("tests/lab/test_site_town.py", "bookworm"),
     ("tests/lab/test_restore.py", "bookworm"),
