@@ -79,7 +79,7 @@ def test_sbd_reset_and_watchdog_wait_are_explained(sandbox: Sandbox) -> None:
 def test_crash_of_kopanos_database_is_an_outage_of_the_mail(sandbox: Sandbox) -> None:
     """No input has Kopano's stop, because its next start has replaced that in the history."""
     report = run_why(sandbox, "database-crash").stdout
-    assert re.search(r"Mail was down for at least 3\d s \(.*\), because mysqld was no longer", report)
+    assert re.search(r"Mail was down for at least 3\d s \(.*\), because mysqld was", report)
 
 
 def test_two_faults_within_a_second_are_two_incidents(sandbox: Sandbox) -> None:

@@ -34,8 +34,8 @@ def start(name):
 def seconds_waited(monkeypatch):
     def wait(snapshot):
         node = ScriptedNode("alice", {transitions.SNAPSHOT: f"<snapshot>{snapshot}</snapshot>"})
-        monkeypatch.setattr(transitions, "time",
-                            types.SimpleNamespace(monotonic=lambda: len(node.ran), time=lambda: 140))
+        clock = types.SimpleNamespace(monotonic=lambda: len(node.ran), time=lambda: 140)
+        monkeypatch.setattr(transitions, "time", clock)
         transitions.wait_for(node, ["imapd"], ["sync"])
         return len(node.ran) - 1
 
