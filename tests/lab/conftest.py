@@ -38,6 +38,9 @@ from twonode.lab import Lab  # noqa: E402
 
 from serving_cluster import ServingCluster  # noqa: E402
 
+IN_LEDGER = ("test_journey_", "test_cluster_", "test_bluemind_newer_build")
+"""How the names of the modules begin whose clusters count for the ledger."""
+
 _serving: List[ServingCluster] = []
 _failed: List[pytest.Item] = []
 _beginnings: Dict[pytest.Item, float] = {}
@@ -87,14 +90,14 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.fixture(autouse=True)
 def records(request: pytest.FixtureRequest) -> Generator[None, None, None]:
-    """Report the CPU time of the nodes. After a stage of a journey, also report its steps, and add
-    what has succeeded to the ledger."""
+    """Report the CPU time of the nodes. For the modules of IN_LEDGER, also report the steps, and
+    add what has succeeded to the ledger."""
     yield
     since, cpu, steps = _beginnings[request.node], 0.0, []
     for lab in running_labs:
         log = CpuLog(lab.places.cpu_log)
         cpu += log.seconds(since, time.time())
-        if request.module.__name__.startswith("test_journey_"):
+        if request.module.__name__.startswith(IN_LEDGER):
             book.collect(lab)
             for begin, end, name in book.times(lab, since):
                 steps.append((name, end - begin, log.seconds(begin, end)))

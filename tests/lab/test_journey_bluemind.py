@@ -17,6 +17,8 @@ from twonode import package
 from waiting import wait_for
 from whole_sites import check, sh, wait_for_pair, words
 
+pytestmark = pytest.mark.release
+
 
 @pytest.fixture(scope="module")
 def lab(image):

@@ -94,7 +94,7 @@ def mebibytes(lab, node):
     return int(sh(lab, node, f"df -m --output=size {MOUNT_POINT}").split()[-1])
 
 
-@pytest.mark.weekly
+@pytest.mark.release
 def test_site_with_ipv6_and_a_firewall_is_asked_at_most_fourteen_questions(lab):
     """The plan is the last question: see test_journey_cyrus, which also agrees to it."""
     forget = "rm /var/lib/mailha/setup/answers"
@@ -197,6 +197,7 @@ def test_mail_returns_after_a_start_that_bars_all_nodes(lab, node, traffic):
     sh(lab, node, *advised(result))
 
 
+@pytest.mark.release
 def test_switchover_from_the_standby_syncs_and_leaves_no_constraint(lab, node, traffic):
     before = sh(lab, node, CONSTRAINTS)
     sh(lab, node, f"echo {node} >/etc/dovecot/just-written")
@@ -266,6 +267,7 @@ def test_new_service_is_reported_and_added_without_restart(lab, node, traffic):
               ) == "7\nactive"
 
 
+@pytest.mark.release
 def test_drill_loses_no_message_and_why_explains_it(lab, node):
     standby = other(lab, node)
     assert f" s  {node} fenced\n" in drill(lab, BERT, PASSWORD, node=standby)
@@ -275,7 +277,7 @@ def test_drill_loses_no_message_and_why_explains_it(lab, node):
     assert node in explanation and "fenc" in explanation
 
 
-@pytest.mark.weekly
+@pytest.mark.release
 def test_takeover_is_refused_while_other_node_responds(lab, node):
     standby = other(lab, node)
     assert "is online" in task(lab, standby, "takeover", "--yes").stderr
@@ -300,6 +302,7 @@ def test_takeover_after_pulled_plug_needs_typed_name(lab, node, traffic):
     lab.poweron(node)
 
 
+@pytest.mark.release
 def test_new_machine_takes_over_and_old_keys_are_refused(lab, node, traffic):
     succeed(lab, node, "switchover", "alice", "--yes")
     old = {path: sh(lab, "bob", f"cat {path}") + end for path, end in (
@@ -348,6 +351,7 @@ def test_new_machine_takes_over_and_old_keys_are_refused(lab, node, traffic):
     assert sh(lab, "bob", "curl -s localhost:8080") == "open today" and subjects(lab, BERT)
 
 
+@pytest.mark.release
 def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     for name in lab.plan.nodes:
         sh(lab, name, f"{INSTALL} xfsprogs")
@@ -383,6 +387,7 @@ def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node,
     assert packages(lab, "alice") == packages(lab, "bob")
 
 
+@pytest.mark.release
 def test_approved_release_is_installed_with_switchover(lab, node, repository):
     standby = other(lab, node)
     # The agent gets the version from `dovecot --version`.

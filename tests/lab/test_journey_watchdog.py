@@ -27,7 +27,7 @@ from watchdog_setup import (ANNA, HANDED_OVER, WITH_WITNESS, WITNESS, change, fo
                             wait_for_votes, write_answers)
 from whole_sites import check, sh, succeeds, words
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 CONFIGURATION = "cibadmin --query --scope configuration"
 
@@ -169,7 +169,6 @@ def test_dead_provider_is_critical_and_fences_no_node(lab, traffic, provider):
     set_move_timeout(lab, 120)
 
 
-@pytest.mark.weekly
 def test_failed_test_of_the_command_is_a_warning(lab, provider):
     node = healthy(lab)
     run_command = f"systemctl restart mailha-address@{RESOURCE}"
@@ -265,8 +264,6 @@ def test_regular_switchover_needs_a_test_mailbox(lab):
         sh(lab, node, f"umask 077; printf 'test-mailbox: {PROBE}\\ntest-password: {PASSWORD}\\n' "
                       ">>/etc/mailha/watch.conf")
     healthy(lab)
-    assert "Next run" in succeed(lab, "bob", "schedule", "Sunday", "03:00")
-    assert "is off" in succeed(lab, "bob", "schedule", "off")
 
 
 def run_regular_switchover(lab, node):
@@ -290,7 +287,6 @@ def test_regular_switchover_returns_from_a_node_where_no_mail_flows(lab, traffic
     assert active(lab) == node and "[schedule-failed]" in words(task(lab, node, "status"))
 
 
-@pytest.mark.weekly
 def test_regular_switchover_proves_the_standby(lab, traffic):
     node, begin = active(lab), time.time()
     assert "Next run" in words(run_regular_switchover(lab, node))

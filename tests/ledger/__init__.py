@@ -6,6 +6,7 @@ recorder        runs inside the nodes, and writes an entry for each command, fen
 book            installs the recorder, and collects its entries and Pacemaker's operation history
 required        the entries that the product's declarations call for
 exceptions.txt  the steps that may be missing
+in_release.txt  the entries that a journey of `tests/run release` provides instead
 test_ledger     the last test of the run, which compares them
 ==============  ===================================================================================
 

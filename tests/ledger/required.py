@@ -17,6 +17,8 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 
 EXCEPTIONS = Path(__file__).with_name("exceptions.txt")
 
+IN_RELEASE = Path(__file__).with_name("in_release.txt")
+
 SOMETIMES = "sometimes:"
 """Begins the reason of a step that a journey applies or skips, depending on the timing."""
 
@@ -85,3 +87,13 @@ def exceptions(text: str) -> Dict[str, str]:
             name, reason = line.split(maxsplit=1)
             reasons[f"step {name}"] = reason
     return reasons
+
+
+def in_release() -> Dict[str, str]:
+    """Return the entries that only a journey of `tests/run release` has time for, with its name."""
+    journeys = {}
+    for line in IN_RELEASE.read_text().splitlines():
+        if line and not line.startswith("#"):
+            journey, entry = line.split(maxsplit=1)
+            journeys[entry] = journey
+    return journeys

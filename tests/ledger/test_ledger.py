@@ -11,7 +11,7 @@ def test_every_command_agent_and_step_has_succeeded():
     exceptions = required.exceptions(required.EXCEPTIONS.read_text())
     wanted = required.commands() | required.options() | required.agents() | required.steps()
     problems = []
-    for entry in sorted(wanted - recorded - set(exceptions)):
+    for entry in sorted(wanted - recorded - set(exceptions) - set(required.in_release())):
         place = "on the fake pair" if entry.startswith("option") else "in a stage of a journey"
         problems.append(f"{entry} has not succeeded in any test; run it {place}")
     for entry in sorted(recorded & set(exceptions)):

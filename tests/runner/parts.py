@@ -58,7 +58,10 @@ GATE = (
     ("tests/lab/test_update_release.py", "bookworm"),
     ("tests/lab/test_journey_previous.py", "bookworm"),
     ("tests/lab/test_journey_spare.py", "bookworm"),
+    ("tests/lab/test_journey_dovecot.py", "trixie"),
+    ("tests/lab/test_journey_watchdog.py", "bookworm"),
     ("tests/lab/test_journey_kopano.py", "trixie"),
+    ("tests/lab/test_journey_bluemind.py", "bookworm"),
     ("tests/lab/test_journey_exim.py", "bookworm"),
     ("tests/lab/test_journey_docker.py", "bookworm"),
     ("tests/lab/test_journey_short.py", "bookworm"),
@@ -97,8 +100,7 @@ GATE = (
 On Debian 12, the tests run that are marked `release`. On the others, those of `all` run too.
 
 They start in this order. A fix voids all verdicts, so the files that depend most on timing come
-first, then those that depend on the most code, and then the longest. Together they should take less
-than three hours on two cores.
+first, then those that depend on the most code, and then the longest.
 """
 
 ON_TESTING = (

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from ledger import book, recorder, required
+from runner import parts
 
 EXCEPTIONS = required.exceptions(required.EXCEPTIONS.read_text())
 
@@ -98,3 +99,10 @@ def test_requirements_include_verbs_actions_and_inherited_steps():
 
 def test_every_exception_is_a_step():
     assert set(EXCEPTIONS) - required.steps() == set()
+
+
+def test_each_entry_that_all_leaves_out_has_a_journey_in_release():
+    wanted = required.commands() | required.options() | required.agents() | required.steps()
+    gate = {file for file, _ in parts.GATE}
+    for entry, journey in required.in_release().items():
+        assert entry in wanted and f"tests/lab/test_journey_{journey}.py" in gate, entry
