@@ -17,6 +17,7 @@ import pytest
 from kopano_machine import unit
 from kopano_node import Node
 
+from mailha.node.packages import Version
 from mailha.services import release
 
 GIB = 1 << 30
@@ -36,8 +37,15 @@ def server(request: pytest.FixtureRequest, tmp_path: Path, capfd: pytest.Capture
     node = request.getfixturevalue(fixture)
     disk = node.data if request.param == "kopano" else node.record
     version = "8.7.99" if request.param == "kopano" else "4.9.9-1"
+
+    def update() -> None:
+        node.install(version)
+        if request.param == "bluemind":
+            node.machine.files.directories.add("/var/lib")
+            release.accept(node.machine, node.resource, Version(version))
+
     return SimpleNamespace(start=node.start, stop=node.stop, monitor=node.monitor, disk=str(disk),
-                           update=lambda: node.install(version))
+                           update=update)
 
 
 def fill(monkeypatch: pytest.MonkeyPatch, number: int = errno.ENOSPC) -> None:
