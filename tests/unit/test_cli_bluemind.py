@@ -80,12 +80,11 @@ def test_without_a_cluster_the_installed_product_is_assumed() -> None:
     assert "bm-core.service" in guarded(machine)
 
 
-def test_enabled_units_are_listed_with_the_disable_command() -> None:
+def test_units_that_blueminds_tools_need_are_not_to_be_disabled() -> None:
     machine = node(bluemind())
     call(machine, "guards", "on", "mail")
     output = call(machine, "guards", "show").out
-    line = next(line for line in output.splitlines() if "systemctl disable" in line)
-    assert set(line.split()[2:]) == set(guarded(machine))
+    assert "bm-core.service" in output and "systemctl disable" not in output
 
 
 @pytest.fixture
@@ -96,11 +95,11 @@ def data(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_only_a_newer_release_needs_approval(data: Path) -> None:
-    machine = node(bluemind(data_dir=str(data), require_mount="false"), version="4.10.0-1")
-    result = call(machine, "accept-version", "mail")
-    assert result.code == 0 and "Accepted: BlueMind 4.10.0-1" in result.out
+def test_newer_build_needs_approval_but_no_new_package_revision(data: Path) -> None:
     machine = node(bluemind(data_dir=str(data), require_mount="false"), version="4.9.7-3")
+    result = call(machine, "accept-version", "mail")
+    assert result.code == 0 and "Accepted: BlueMind 4.9.7-3" in result.out
+    machine = node(bluemind(data_dir=str(data), require_mount="false"), version="4.9.2-3")
     result = call(machine, "accept-version", "mail")
     assert result.code == 0 and "needs no approval" in result.out
 
