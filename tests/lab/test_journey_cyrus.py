@@ -94,7 +94,8 @@ def test_drill_loses_no_message(lab, traffic):
     wait_for_pair(lab)  # the drill waits only for alice's SSH server
     wait_for("the history on alice", lambda: re.search(
         r"(?s)Last failover +\d.*Last drill +\d", task(lab, "alice", "status", "--here").stdout))
-    assert "bob fenced alice" in succeed(lab, "bob", "why")
+    assert "bob fenced alice" in task(lab, "bob", "why", "--all").stdout
+    repeat_until_success(lab, "bob", "why")
 
 
 def test_failover_sends_alerts(remote_server):
