@@ -41,7 +41,8 @@ def test_postfix_only_on_the_active_node_is_a_warning(units):
     """After a failover no message arrives."""
     findings = check(postfix_at(units=units), postfix_at(""))
     assert findings["postfix"].found == "Postfix on bob does not move with the mail"
-    assert (findings["postfix"].level, findings["postfix"].remedy) == ("warning", "mailha setup")
+    assert findings["postfix"].level == "warning"
+    assert findings["postfix"].remedy.startswith("mailha setup, or add an ocf:mailha:postfix")
     assert "neighbour" not in findings
 
 
@@ -58,6 +59,13 @@ def test_postfix_on_each_node_needs_an_early_keepalive(seconds, standby, is_repo
     alice = facts("alice", neighbours=postfix_at(standby), keepalive=keepalive.collect(machine))
     findings = findings_of(situation(MAIL, alice=alice, bob=facts("bob", neighbours=postfix_at())))
     assert ("keepalive" in findings) is is_reported
+
+
+def test_postfix_in_front_of_cyrus_buddies_needs_an_early_keepalive():
+    buddies = MAIL + group(disk("b"), primitive("other", "ocf:mailha:cyrus"), name="buddy")
+    alice = facts("alice", neighbours=postfix_at(), keepalive=7200)
+    bob = facts("bob", neighbours=postfix_at())
+    assert "keepalive" in findings_of(situation(buddies, alice=alice, bob=bob))
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])

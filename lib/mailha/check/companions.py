@@ -77,9 +77,8 @@ BY_HAND = ("start it on that node too, or let the cluster run it; if it should r
            f"only, add its name to {ONE_NODE_FILE} on both nodes")
 """The remedies for a difference: BY_SETUP if `mailha setup` built the cluster, else BY_HAND."""
 
-BY_CONVERSION = ("mailha setup, and let it convert the pair ('convert: yes'); if it should run on "
-                 f"one node only, add its name to {ONE_NODE_FILE} on both nodes")
-"""The remedy for a pair from an earlier setup, in which only the mail server fails over."""
+BY_CONVERSION = f"mailha setup, and let it convert the pair ('convert: yes'); or {BY_HAND}"
+"""The remedy for a pair of an earlier setup, or of an example with the same resources."""
 
 _PLURAL = {"runs": "run", "starts at boot": "start at boot", "has jobs": "have jobs"}
 

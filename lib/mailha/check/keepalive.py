@@ -16,6 +16,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.disks import read_sys_file
 from mailha.node.machine import Machine
+from mailha.products.catalog import mail_servers
 
 LONGEST_IDLE_TIME = 60
 """The most seconds before the first keepalive that cause no finding."""
@@ -39,7 +40,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
         if postfix.unmanaged_units(facts.neighbours or {}):
             senders[node] = facts.keepalive
     # A Postfix on the active node alone has another finding.
-    if len(senders) < 2 or postfix.place(situation.cib) is None:
+    if len(senders) < 2 or not mail_servers(situation.cib):
         return
     for node, seconds in senders.items():
         if seconds > LONGEST_IDLE_TIME:

@@ -105,8 +105,9 @@ def find_outside(cib: Cib, companions: Mapping[str, Mapping[str, CompanionFacts]
     one_node: the units that are meant to stay on one node.
     active_nodes: the nodes that are running a mail server.
     """
-    remedy = BY_SETUP if len(cib.members()) == 2 else \
-        "add an ocf:mailha:postfix resource; see 'man ocf_mailha_postfix'"
+    remedy = "add an ocf:mailha:postfix resource; see 'man ocf_mailha_postfix'"
+    if len(cib.members()) == 2:
+        remedy = f"{BY_SETUP}, or {remedy}"
     for active in active_nodes:
         units = unmanaged_units(companions.get(active, {}))
         if not units or not set(units).isdisjoint(one_node) or place(cib) is None:

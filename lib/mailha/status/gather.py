@@ -78,7 +78,7 @@ def read_view(machine: Machine) -> View | Finding:
     if situation.service is None:
         raise errors.Failed(
             "this cluster has no mail server",
-            remedy="add one with 'mailha setup', or use 'mailha check', which works on any cluster")
+            remedy="load its example or run 'mailha setup'; 'mailha check' works on any cluster")
     if situation.here not in situation.status.online:
         # Until the node has joined, crm_mon shows all nodes as lost and no running mail server.
         # Do not report that as an outage.

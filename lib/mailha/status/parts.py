@@ -26,6 +26,7 @@ from mailha.services.clients import CLIENTS_AGENT
 from mailha.site.history import Failover
 from mailha.site.model import ALERT_PROGRAM, SYNC
 from mailha.site.service import MailService, find_all
+from mailha.site.watch_settings import FILE as WATCH_FILE
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import topics
 from mailha.status.comparison import Comparison
@@ -250,8 +251,8 @@ def alerts(report: StatusReport, settings: WatchSettings, last_run: float,
     if situation and any(alert.get("path") == ALERT_PROGRAM
                          for alert in situation.cib.section("alerts")):
         return Part(text="only for Pacemaker events, and only through the mail queue; "
-                    "'mailha setup' adds an independent delivery path")
-    return Part(text="none are sent; 'mailha setup' can configure them")
+                    f"set alert-to and alert-relay in {WATCH_FILE}")
+    return Part(text=f"none are sent; set alert-to and alert-relay in {WATCH_FILE}")
 
 
 def _configured_alerts(report: StatusReport, settings: WatchSettings, last_run: float,
