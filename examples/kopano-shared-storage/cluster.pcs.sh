@@ -68,6 +68,7 @@ cluster resource create --force --no-default-ops kopano_ip ocf:heartbeat:IPaddr2
     op start interval=0s timeout=20s stop interval=0s timeout=20s \
        monitor interval=10s timeout=20s
 cluster resource create --no-default-ops kopano_services ocf:mailha:kopano \
+    services="server search spooler dagent monitor gateway ical" \
     op start interval=0s timeout=600s stop interval=0s timeout=600s \
        monitor interval=30s timeout=60s \
        monitor interval=120s timeout=60s OCF_CHECK_LEVEL=10 \

@@ -17,7 +17,7 @@ esac
 cluster() { pcs -f "$file" "$@"; }
 
 # Two resources never share a service, so first remove the services of the leaves from kopano_services.
-cluster resource update kopano_services services="server spooler dagent monitor"
+cluster resource update kopano_services services="server search spooler dagent monitor"
 for leaf in gateway ical; do
     cluster resource create --no-default-ops "kopano_$leaf" ocf:mailha:kopano \
         services="$leaf" \

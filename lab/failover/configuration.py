@@ -61,7 +61,9 @@ def with_values(text: str, plan: Plan, own: Mapping[str, str] = {}) -> str:
     own, errors: see adapt().
     """
     by_ssh = {"username=fencing identity_file": f"username={BMC_USER} identity_file"}
-    differences = {**_common(plan), **by_ssh, **own}
+    # Kopano's stand-in has no kopano-search.
+    without_search = {"server search spooler": "server spooler"}
+    differences = {**_common(plan), **by_ssh, **without_search, **own}
     text = _replace(text, {old: new for old, new in differences.items() if old in text})
     leftover = re.search(r"203\.0\.113\.\S*|=192\.0\.2\.(?:[23]\d|12\d)\b"
                          r"|/dev/mapper/\S*|CHANGE-ME", text)

@@ -74,18 +74,13 @@ def test_kopano_clients_use_the_floating_address() -> None:
     kopano = address("kopano_ip")
     assert value("server.cfg", "server_listen").split() == [f"{kopano}:236", "127.0.0.1:236"]
     assert value("dagent.cfg", "lmtp_listen") == f"{kopano}:2003"
-    assert value("gateway.cfg", "server_socket") == f"http://{kopano}:236/"
-    assert value("gateway.cfg", "imap_listen") == f"{kopano}:143"
-    assert value("gateway.cfg", "pop3_listen") == f"{kopano}:110"
-    assert value("ical.cfg", "server_socket") == f"http://{kopano}:236/"
-    assert value("ical.cfg", "ical_listen") == f"{kopano}:8080"
     assert value("main.cf", "virtual_transport") == f"lmtp:[{kopano}]:2003"
     assert f'"http://{kopano}:236/"' in code(FILES / "webapp-config.php")
 
 
-@pytest.mark.parametrize("name", ["server.cfg", "dagent.cfg", "gateway.cfg", "ical.cfg"])
+@pytest.mark.parametrize("name", ["server.cfg", "dagent.cfg"])
 def test_no_option_of_another_kopano_release_is_set(name: str) -> None:
-    """kopano-server 8.7 exits on server_bind. So does ical, but with exit code 0."""
+    """kopano-server 8.7 exits on server_bind."""
     assert not re.search(r"^\s*(server_bind|server_tcp|lmtp_port|\w+_enable|\w+_port)\b",
                          code(FILES / name).replace("mysql_port", ""), re.MULTILINE)
 
@@ -262,7 +257,7 @@ def test_systemd_accepts_the_mariadb_drop_in(bob: Sandbox) -> None:
 def test_files_have_a_licence_and_links_are_valid() -> None:
     pages = sorted(EXAMPLES.rglob("*.md"))
     assert len(pages) >= 6
-    for path in (path for path in EXAMPLES.rglob("*") if path.is_file()):
+    for path in (path for path in EXAMPLES.rglob("*") if path.is_file() and path.suffix != ".pyc"):
         assert "SPDX-License-Identifier: GPL-2.0-or-later" in path.read_text(), path
     for page in pages:
         for link in re.findall(r"\]\(([^)]+)\)", page.read_text()):

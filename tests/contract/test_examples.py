@@ -91,13 +91,13 @@ FOLLOWERS = (("follows-2.0", "kopano_services", "kopano_config"),
 
 EVERY = (*FENCED, "manual-changeover", "split-leaves", "cyrus-shared-storage", *BUDDIES,
          "dovecot-shared-storage", "bluemind-shared-storage", "config-sync", *LEVELS,
-         *WITHOUT_BMC, *FOLLOWING, *REPLICATED, *CLIENTS, "witness")
+         *WITHOUT_BMC, *FOLLOWING, *REPLICATED, *CLIENTS, "witness", "bluemind5-shared-storage")
 
 LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
                 "bluemind-shared-storage", "power-feeds", "second-path", "redfish", "virsh",
                 "proxmox", "vmware", "config-sync", "follows-2.0", "follows-kopano",
                 "replicated-bluemind", "witness", "clients-bluemind", "clients-dovecot",
-                "clients-kopano")
+                "clients-kopano", "bluemind5-shared-storage")
 """Examples with the same kinds of commands and faults as another one; only `weekly` runs them."""
 
 SAME_FENCING = ("second-path", "redfish", "vmware", "proxmox")

@@ -124,9 +124,10 @@ BY_HAND = (CHECKOUT / "docs/by-hand.md").read_text()
 
 
 def test_example_configurations_are_installed(installed: BareSandbox) -> None:
-    folders = re.findall(r"`([a-z]+-(?:shared-storage|drbd|buddies))`", BY_HAND)
-    copy = re.search(r"^    (cp -r \S+ \.) && cd examples/", BY_HAND, re.MULTILINE)
-    assert copy is not None and len(folders) == 6
-    files = " ".join(f"examples/{folder}/cluster.{form}" for folder in folders
+    folders = re.findall(r"`(\w+-(?:shared-storage|drbd|buddies))`", BY_HAND)
+    copy = re.findall(r"^(?:cp|python3) /usr/share/doc/.*", BY_HAND, re.MULTILINE)
+    assert len(copy) == 2 and len(folders) == 7
+    files = " ".join(f"cluster/{folder}/cluster.{form}" for folder in folders
                      for form in ("crm", "pcs.sh"))
-    installed.run(["sh", "-ec", f"cd /tmp; {copy.group(1)}; ls {files}"], timeout=LIMIT, check=True)
+    script = ["cd /tmp", *copy, f"ls {files}", "cluster/scripts/move_data.py --help"]
+    installed.run(["sh", "-ec", "\n".join(script)], timeout=LIMIT, check=True)

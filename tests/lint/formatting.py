@@ -23,7 +23,7 @@ def unformatted():
 
 def formatted():
     files = set()
-    for folder in ("lib", "lab", "bench", "man", "packages", "tests"):
+    for folder in ("lib", "lab", "bench", "man", "packages", "tests", "examples"):
         files.update((CHECKOUT / folder).rglob("*.py"))
     return sorted(files - unformatted())
 

@@ -33,7 +33,7 @@ def test_only_values_differ_from_the_example() -> None:
     lab = configuration.cluster(KOPANO, PLAN).splitlines()
     assert len(example) == len(lab)
     for old, new in zip(example, lab):
-        if old != new:
+        if new not in (old, old.replace(" search ", " ")):
             assert re.sub(r"[\w./-]*\d[\w./-]*|/dev/\S+|username=\w+", "", old) == \
                 re.sub(r"[\w./-]*\d[\w./-]*|/dev/\S+|username=\w+", "", new)
 

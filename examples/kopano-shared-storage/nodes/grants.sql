@@ -8,7 +8,7 @@ CREATE USER IF NOT EXISTS
     'kopano'@'203.0.113.25' IDENTIFIED BY 'CHANGE-ME',
     'kopano'@'203.0.113.26' IDENTIFIED BY 'CHANGE-ME',
     'kopano'@'203.0.113.101' IDENTIFIED BY 'CHANGE-ME';
-GRANT ALL PRIVILEGES ON kopano.* TO
+GRANT ALL PRIVILEGES ON `kopano`.* TO
     'kopano'@'203.0.113.25',
     'kopano'@'203.0.113.26',
     'kopano'@'203.0.113.101';
