@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The ledger: which commands, options, agents and steps have succeeded during `tests/run all`.
+"""The ledger: which commands, options, agents and steps have succeeded in the tests.
+
+`tests/run all` must provide each entry, except those of the two text files.
 
 ==============  ===================================================================================
 recorder        runs inside the nodes, and writes an entry for each command, fencing and step

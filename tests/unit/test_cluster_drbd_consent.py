@@ -50,7 +50,7 @@ def test_consent_of_the_unit_outlives_the_command(machine):
 def test_only_root_can_give_consent(machine):
     Consent(machine, COMMAND).give()
     assert machine.files.modes[drbd_consent.DIRECTORY] == 0o700
-    assert machine.files.modes[mirrors.DIRECTORY] == 0o755
+    assert machine.files.modes["/run/mailha"] == 0o755
 
 
 @pytest.mark.parametrize(

@@ -7,11 +7,11 @@ SIGKILL, and never applies to a later failover.
 
 from __future__ import annotations
 
-from mailha.cluster import mirrors
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 
-DIRECTORY = f"{mirrors.DIRECTORY}/takeover"
+PARENT = "/run/mailha"
+DIRECTORY = f"{PARENT}/takeover"
 """Only root may enter it, because a user who can read a file can also lock it."""
 
 COMMAND, UNIT = "command", "unit"
@@ -34,7 +34,7 @@ class Consent:
 
     def give(self) -> None:
         """Let the handler promote this node's copy, whatever its age. Raises errors.Failed."""
-        self._machine.files.make_directory(mirrors.DIRECTORY, 0o755)
+        self._machine.files.make_directory(PARENT, 0o755)
         self._machine.files.make_directory(DIRECTORY, 0o700)
         self._lock = self._lock or self._machine.files.lock(self._path)
 

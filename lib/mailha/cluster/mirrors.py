@@ -25,10 +25,8 @@ from mailha.node.machine import Machine
 
 AGENT = "ocf:linbit:drbd"
 
-DIRECTORY = "/run/mailha"
-
 LOCK_DIRECTORY = "/run/drbd"
-"""With SELinux, DRBD's handler may only read what the agents create in DIRECTORY."""
+"""With SELinux, DRBD's handler may only read what the agents create in /run/mailha."""
 
 GUARD_TIMEOUT = 1.5
 """Timeout for each query that the guard makes here, in seconds.
