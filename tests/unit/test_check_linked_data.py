@@ -65,6 +65,7 @@ def give_to_user(tree, monkeypatch, path):
         (WAL, "../../../pg-wal", "/var/lib/pg-wal"),
         ("/disk/postgresql/15/main/pg_tblspc/16385", "/ssd/fast", "/ssd/fast"),
         ("/disk/vmail/example.com", "/srv/big", "/srv/big"),
+        ("/disk/cyrus/user/uuid/g/i/gi2s/conversations.db", "/srv/big", "/srv/big"),
     ],
 )
 def test_link_to_a_local_disk_is_found(tree, link, text, target):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find the links in a data directory that lead to data on another local disk, such as pg_wal.
 
-The search needs no list of products: it looks at the first levels of each directory. It leaves out
+The search needs no list of products: it reads MAX_DIRECTORIES, the upper ones first. It leaves out
 links to the system's files, to logs, caches and memory, to a file server, and to nothing. It also
 leaves out a link that a user has made or can redirect, because no user may block a switchover.
 """
@@ -21,9 +21,6 @@ from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable
 
 REMEDY = "stop the service, and replace the link with its target"
-
-MAX_DEPTH = 5
-"""A tablespace is at this depth on a disk with postgresql/15/main/pg_tblspc."""
 
 MAX_DIRECTORIES, MAX_NAMES, MAX_NAMES_IN_DIRECTORY = 1000, 100_000, 2000
 
@@ -95,7 +92,7 @@ def first_paths(machine: Machine, table: MountTable, tops: list[str]) -> Iterato
 def _walk(
     machine: Machine, table: MountTable, tops: list[str]
 ) -> Iterator[tuple[_Directory, _Listing]]:
-    """Yield the directories in the first levels."""
+    """Yield the directories with the widest share, until a limit is reached."""
     pending: list[_Directory] = []
     for top in tops:
         with suppress(FileNotFoundError):  # it is being unmounted
@@ -115,11 +112,11 @@ def _walk(
         if directory.depth and {"etc", "usr"} <= subdirectories.keys():
             continue
         yield directory, listing
-        if directory.depth + 1 < MAX_DEPTH:
-            crowd, depth = directory.crowd * len(subdirectories), directory.depth + 1
-            for name, identity in subdirectories.items():
-                path = f"{directory.path}/{name}"
-                heapq.heappush(pending, _Directory(crowd, depth, path, identity, directory.owner))
+        crowd = directory.crowd * len(subdirectories)
+        depth = directory.depth + 1
+        for name, identity in subdirectories.items():
+            path = f"{directory.path}/{name}"
+            heapq.heappush(pending, _Directory(crowd, depth, path, identity, directory.owner))
 
 
 def _read(machine: Machine, directory: _Directory, mount_points: frozenset[str]) -> _Listing:
