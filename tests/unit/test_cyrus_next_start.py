@@ -11,6 +11,7 @@ from situations import with_fact
 from mailha.check import next_start, settings
 from mailha.cluster import cib
 from mailha.common import errors
+from mailha.findings import catalog
 from mailha.node.commands import ChildResult
 from mailha.products.cyrus.product import PRODUCT
 
@@ -51,6 +52,16 @@ def test_check_reports_a_duplicate_service(node, active, capfd):
     assert finding.level == "warning" and finding.check == ("cannot-start" if active else "setting")
     assert f"{node.one.conf} line 6: imap: line 5 already has a service" in finding.found
     assert "rename it" in finding.remedy
+
+
+@pytest.mark.parametrize("plaintext, can_take_over", [("no", False), ("yes", True)])
+def test_check_reports_a_lost_key_with_which_cyrus_still_starts(node, plaintext, can_take_over):
+    assert node.start().code == 0
+    node.one.imapd_text += f"allowplaintext: {plaintext}\ntls_server_key: /nonexistent/mail.key\n"
+    node.write(node.one)
+    [finding] = checked(node)
+    assert finding.level == "warning" and "'/nonexistent/mail.key' does not exist" in finding.found
+    assert (finding.kind is catalog.SETTING) is can_take_over
 
 
 def test_sieve_without_a_directory_stores_nothing_and_is_not_refused(node):

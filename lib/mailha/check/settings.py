@@ -16,7 +16,7 @@ from mailha.products import refused_settings
 from mailha.products.mariadb.data_directory import WRONG_DIRECTORY
 from mailha.products.product import Product
 from mailha.services import contents
-from mailha.services.validation import START_FAILS
+from mailha.services.validation import NO_LOGIN, START_FAILS
 
 
 def collect(machine: Machine, cib: Cib | None, products: Iterable[Product],
@@ -53,7 +53,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
                                                  for danger in settings):
         nodes = [node
                  for node, settings in dangers.items() if [setting, damage, remedy] in settings]
-        is_refused = damage in (START_FAILS, WRONG_DIRECTORY)
+        is_refused = damage in (START_FAILS, WRONG_DIRECTORY, NO_LOGIN)
         kind = catalog.SETTING_PREVENTS_START if is_refused else catalog.SETTING
         yield Finding(kind, WARNING, f"{setting} on {' and '.join(nodes)}",
                       f"{damage[:1].upper()}{damage[1:]}.", remedy, nodes[0] if len(nodes) == 1

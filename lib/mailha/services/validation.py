@@ -27,6 +27,9 @@ from mailha.services.service import SYSTEMD, Group, Listening, Service
 START_FAILS = "after a restart or a failover the server will not start, and no user will get mail"
 """The damage with which Product.dangers() marks a setting that the next start would reject."""
 
+NO_LOGIN = "after a restart or a failover no user can log in"
+"""The damage of a setting with which the server starts, but serves no user."""
+
 
 class MissingAddress(errors.Failed):
     """A service must listen on an address that this node does not have."""

@@ -102,18 +102,33 @@ def unreadable_files(machine: Machine, imapd: Imapd, listeners: Sequence[CyrusLi
     others = [option for option in imapd.options
               if option not in essential
               and _is_one_of(option, (*_CERTIFICATE_OPTIONS, *_KEY_OPTIONS, *_AUTHORITIES))]
-    file_options = [option for option in essential + others if option.value.startswith("/")]
+    for option, fault in _faults(machine, essential + others, user, timeout):
+        yield fault, option in essential
+
+
+def tls_faults(machine: Machine, imapd: Imapd, user: str, timeout: float
+               ) -> list[ConfigurationUnusable]:
+    """Return the certificates and keys that Cyrus cannot read. Raises ChildFailed."""
+    names = (*_CERTIFICATE_OPTIONS, *_KEY_OPTIONS)
+    options = [option for option in imapd.options if _is_one_of(option, names)]
+    return [fault for _, fault in _faults(machine, options, user, timeout)]
+
+
+def _faults(machine: Machine, options: Sequence[Option], user: str, timeout: float
+            ) -> Iterator[tuple[Option, ConfigurationUnusable]]:
+    """Yield each option whose file a user cannot read, with its error."""
+    file_options = [option for option in options if option.value.startswith("/")]
     if not file_options:
         return
     problems = _unreadable(machine, [option.value for option in file_options], user, timeout)
     for option in file_options:
         problem = problems.get(option.value, "")
         if problem == MISSING:
-            yield option.error(f"'{option.value}' does not exist",
-                               "copy it to this node, or correct the line"), option in essential
+            yield option, option.error(f"'{option.value}' does not exist",
+                                       "copy it to this node, or correct the line")
         elif problem:
-            yield option.error(f"the user '{user}' cannot read '{option.value}'",
-                               f"see 'namei -l {shlex.quote(option.value)}'"), option in essential
+            yield option, option.error(f"the user '{user}' cannot read '{option.value}'",
+                                       f"see 'namei -l {shlex.quote(option.value)}'")
 
 
 def _is_one_of(option: Option, names: Iterable[str]) -> bool:

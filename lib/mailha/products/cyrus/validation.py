@@ -18,13 +18,14 @@ from mailha.products.cyrus import config_reader, conflicts, files, master, profi
 from mailha.products.cyrus.conflicts import PathClaim
 from mailha.products.cyrus.group import NAME, Configurations, CyrusInstance
 from mailha.products.cyrus.imapd import (SIEVE_DEFAULT, TRANSIENT, ConfigurationForbidden,
-                                         ConfigurationMissing, ConfigurationUnusable, Imapd)
+                                         ConfigurationMissing, ConfigurationUnusable, Imapd,
+                                         means_on)
 from mailha.services import records
 from mailha.services.parameters import disk_timeout
 from mailha.services.partial import Shortfall
 from mailha.services.release import VersionCheck
 from mailha.services.service import SYSTEMD, Group, Listening, Service
-from mailha.services.validation import START_FAILS, Validation
+from mailha.services.validation import NO_LOGIN, START_FAILS, Validation
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
@@ -47,15 +48,22 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
     Raises errors.Failed.
     """
     validation = CyrusValidation(call, machine)
+    found = []
     if records.is_active(machine, call.resource):
         if any(validation.configuration()):
             return []       # mailha.check.next_start reports that
-    elif fault := _find_text_error(validation):
-        return [(f"a configuration that its next start will reject ({fault.reason})",
-                 START_FAILS, fault.remedy)]
-    return [(f"an unknown option {name} in {validation.instance.configuration}",
-             "it is ignored", f"change it to {suggestion} if that is what you meant")
-            for name, suggestion in validation.misspelt().items()]
+        imapd = validation.configurations.read()
+        allows_plaintext = means_on(imapd.value("allowplaintext"))
+        damage = "clients cannot use STARTTLS" if allows_plaintext else NO_LOGIN
+        for fault in files.tls_faults(machine, imapd, call.parameters["user"], disk_timeout(call)):
+            found.append((f"lost its TLS ({fault.reason})", damage, fault.remedy))
+    elif error := _find_text_error(validation):
+        return [(f"a configuration that its next start will reject ({error.reason})",
+                 START_FAILS, error.remedy)]
+    for name, suggestion in validation.misspelt().items():
+        found.append((f"an unknown option {name} in {validation.instance.configuration}",
+                      "it is ignored", f"change it to {suggestion} if that is what you meant"))
+    return found
 
 
 def _find_text_error(validation: CyrusValidation) -> ConfigurationUnusable | None:
