@@ -62,7 +62,8 @@ def make_mount_point(directory: Path) -> None:
     if not has_content(directory):
         directory.mkdir(parents=True, exist_ok=True)
         return
-    kept = directory.rename(kept_name(directory))
+    kept = kept_name(directory)
+    common.run("mv", "--no-target-directory", directory, kept)
     directory.mkdir()
     os.chown(directory, kept.stat().st_uid, kept.stat().st_gid)
     shutil.copymode(kept, directory)
