@@ -70,7 +70,7 @@ def _whole_files() -> list[NodeFile]:
     else:
         mariadb = Path("/etc/my.cnf.d")
         apache = Path("/etc/httpd/conf.d")
-    found.append(NodeFile(mariadb / "99-cluster.cnf", _example("mariadb.cnf")))
+    found.append(NodeFile(mariadb / "zz-cluster.cnf", _example("mariadb.cnf")))
     found.append(NodeFile(apache / "server-status.conf", _example("server-status.conf")))
     return found
 
