@@ -32,9 +32,11 @@ def commands(way, tool):
     """Return the commands for pcs or crmsh. A command for both nodes appears twice."""
     page, heading = PAGES[way]
     row = re.search(rf"(?m)^\| \[{way}\]\S+ \| `(\S+)` \| `(.*)` \|", _page("by-hand.md"))
+    guarded = re.search(rf"(?m)^\| {way.rstrip(' 5')} \| `(\w+)` \|", _page("by-hand.md"))
     found = []
     for node, text in _commands(_section(page, heading), tool):
-        found.append(Command(node, text.replace("FOLDER", row[1]).replace("ACCOUNTS", row[2])))
+        text = text.replace("FOLDER", row[1]).replace("ACCOUNTS", row[2])
+        found.append(Command(node, text.replace("RESOURCE", guarded[1])))
     return found
 
 

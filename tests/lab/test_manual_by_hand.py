@@ -43,7 +43,7 @@ chmod +x /usr/sbin/kopano-search
 touch /etc/kopano/search.cfg
 sed s/monitor/search/ /lib/systemd/system/kopano-monitor.service \\
     >/lib/systemd/system/kopano-search.service
-SYSTEMCTL_SKIP_SYSV=1 systemctl enable --now kopano-search apache2
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --now kopano-search apache2 postfix
 """
 
 CYRUS = """
