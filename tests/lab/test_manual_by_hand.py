@@ -77,9 +77,11 @@ def followed(lab, way, tool, values, test_mailbox):
 
 
 def findings(lab):
-    """Return the names of all findings, also of the notes."""
+    """Return all findings, except the note that a node and its BMC can lose power together."""
     found = json.loads(check(lab, "bob", "--json").stdout)["findings"]
-    return {finding["check"]: finding["found"] for finding in found}
+    assert {finding["level"] for finding in found} == {"note"}, found
+    others = [finding for finding in found if "its BMC lose power" not in finding["found"]]
+    return {finding["check"]: finding["found"] for finding in others}
 
 
 def append(lab, user, password, address):
