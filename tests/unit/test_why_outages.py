@@ -143,3 +143,27 @@ def test_late_start_by_an_unrecorded_dc_does_not_end_an_outage(start, ended):
     probe = operation("monitor", 200, 7, expected=7, dc="second")
     after = cib(4000, 9, probe, operation("start", start, dc="second"), states=("online", "lost"))
     assert spans([before, after]) == [(100, ended, "started"), (4000, None, "started")]
+
+
+def digests(of_all, of_restart):
+    return f'op-digest="{of_all}" op-restart-digest="{of_restart}"'
+
+
+@pytest.mark.parametrize("later, expected", [
+    (digests("new", "old"), []),
+    (digests("new", "new"), [(100, 102, "started")]),
+    (digests("old", "old"), [(100, 102, "started")])], ids=["reload", "parameter", "restart"])
+def test_reload_is_no_outage_although_it_is_recorded_as_a_start(later, expected):
+    assert spans([cib(10, 1, operation("start", 0, more=digests("old", "old"))),
+                  cib(110, 2, operation("start", 100, seconds=2, more=later))]) == expected
+
+
+PENDING = operation("start", 100, 193).replace('op-status="0"', 'op-status="-1"')
+
+
+@pytest.mark.parametrize("earlier", [[STARTED, PENDING], [operation("monitor", 0, expected=7)]],
+                         ids=["pending", "cleaned-up"])
+def test_restart_is_an_outage_although_the_previous_input_has_no_start(earlier):
+    histories = [*earlier, operation("start", 100, seconds=5)]
+    inputs = [cib(100 + number, number, history) for number, history in enumerate(histories)]
+    assert spans(inputs) == [(100, 105, "started")]

@@ -20,10 +20,10 @@ STATES = {"online": 'in_ccm="true" crmd="online" join="member" expected="member"
           "left": 'in_ccm="false" crmd="offline" join="down" expected="down"'}
 
 
-def operation(kind, at, code=0, *, expected=0, interval=0, dc="first"):
+def operation(kind, at, code=0, *, expected=0, interval=0, dc="first", seconds=0, more=""):
     """Return an operation of the resource mail. dc: the UUID of the DC that scheduled it."""
     return (f'<lrm_rsc_op id="{kind}" operation="{kind}" interval="{interval}" rc-code="{code}" '
-            f'op-status="0" exec-time="0" last-rc-change="{BEGIN + at}" '
+            f'op-status="0" exec-time="{seconds * 1000}" last-rc-change="{BEGIN + at}" {more} '
             f'transition-key="1:{at}:{expected}:{dc}"/>')
 
 

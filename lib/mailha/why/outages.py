@@ -169,9 +169,8 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
             elif node not in lost:
                 lost.add(node)
                 losses.append((pe_input.when, node, names))
-    for before, pe_input in zip(series, series[1:]):
-        for name, event in _restarts(before, pe_input):
-            events[name].add(event)
+    for name, event in _restarts(series):
+        events[name].add(event)
     for when in _times_without_inputs(series):
         for resource_events in events.values():
             resource_events.add(ResourceEvent(when, MISSING, ""))
@@ -183,30 +182,52 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
     return {name: sorted(resource_events) for name, resource_events in events.items()}
 
 
-def _restarts(before: SchedulerInput, now: SchedulerInput) -> Iterator[tuple[str, ResourceEvent]]:
-    """Yield a DOWN for each resource that has started again on its node between two inputs.
+def _restarts(series: Sequence[SchedulerInput]) -> Iterator[tuple[str, ResourceEvent]]:
+    """Yield a DOWN for each resource that has started again on a node where it was running.
 
     The start has replaced the stop in the history. The resource was down at least during the start.
     """
-    if now.gap or now.restarted:
-        return
-    earlier = _starts(before)
-    for (name, node), began in _starts(now).items():
-        if name in services(now) and began > earlier.get((name, node), began):
-            yield name, ResourceEvent(began, DOWN, node)
+    known: dict[tuple[str, str], Element] = {}
+    for pe_input in series:
+        if pe_input.gap or pe_input.restarted:
+            known.clear()
+        for name, node, operation in _starts_and_probes(pe_input):
+            earlier = known.get((name, node), operation)
+            known[name, node] = operation
+            if _is_restart(earlier, operation):
+                yield name, ResourceEvent(number(operation, "last-rc-change"), DOWN, node)
 
 
-def _starts(pe_input: SchedulerInput) -> dict[tuple[str, str], int]:
-    """Return when each successful start began, by resource and node. Clones are left out."""
-    starts = {}
+def _starts_and_probes(pe_input: SchedulerInput) -> Iterator[tuple[str, str, Element]]:
+    """Yield those after which a resource ran, with the resource and the node. Skip the clones."""
+    uncloned = {name for name in services(pe_input) if not pe_input.resources[name].is_cloned}
+    for name, node, operation in _operations(pe_input):
+        if name in uncloned and operation.get("interval") == "0":
+            event = _event(operation, node, STARTED)
+            if event and event.state == UP:
+                yield name, node, operation
+
+
+def _is_restart(earlier: Element, operation: Element) -> bool:
+    """Return True if an operation is a later start.
+
+    Pacemaker also records a reload as a start. It reloads if only such parameters have changed as
+    the op-restart-digest leaves out.
+    """
+    is_later = number(operation, "last-rc-change") > number(earlier, "last-rc-change")
+    if operation.get("operation") != "start" or not is_later:
+        return False
+    digest = operation.get("op-restart-digest")
+    is_reloadable = digest is not None and digest == earlier.get("op-restart-digest")
+    return not is_reloadable or operation.get("op-digest") == earlier.get("op-digest")
+
+
+def _operations(pe_input: SchedulerInput) -> Iterator[tuple[str, str, Element]]:
+    """Yield each operation in the histories of an input, with its resource and its node."""
     for node, state in pe_input.states.items():
         for name, history in _histories(state):
-            if name not in pe_input.resources or pe_input.resources[name].is_cloned:
-                continue
             for operation in history:
-                if operation.get("operation") == "start" and operation.get("rc-code") == "0":
-                    starts[name, node] = number(operation, "last-rc-change")
-    return starts
+                yield name, node, operation
 
 
 def _times_without_inputs(series: Sequence[SchedulerInput]) -> Iterator[int]:
