@@ -42,7 +42,7 @@ MAIL = "/var/vmail/mail"
 
 @pytest.fixture(autouse=True)
 def stand_ins(monkeypatch):
-    monkeypatch.setattr(sending.SpareLink, "ask", _ask)
+    monkeypatch.setattr(sending.SpareLink, "_request", _request)
     monkeypatch.setattr(sending, "SpareCopy", _Copy)
     monkeypatch.setattr(proof, "subprocess", SimpleNamespace(run=_run, DEVNULL=0, PIPE=0))
     monkeypatch.setattr(serving.lost_addresses, "connect", _connect)
@@ -70,10 +70,11 @@ def _keys(machine):
     return f"{machine.pair.site.volumes[0].place}/{spare.KEYS}"
 
 
-def _ask(link, request):
+def _request(link, request, *limits):
     """Do what ssh does with the pair's key and its file of host keys."""
     machine = _here()
     FakeClock.sleep(machine.clock, 1)  # of two records with the same time, the older one counts
+    machine.pair.requests.append(request)
     target = machine.pair.reach(link.settings.host)
     if target is None:
         raise errors.Failed("No route to host")
@@ -211,7 +212,7 @@ def lose_pair(pair):
 
 def without_spare():
     pair = serving_pair()
-    pair.described = {}
+    pair.described, pair.requests = {}, []
     pair.alice.write(MAIL, "first")
     pair.alice.children.answer(["ss", "-Htna"])
     pair.carol, pair.dave = add_machine(pair, "carol"), add_machine(pair, "dave")

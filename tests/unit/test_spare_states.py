@@ -437,6 +437,34 @@ def test_dns_list_has_the_name_of_the_server_also_with_a_relay_host(relay):
     assert ("relay host" in output) == bool(relay)
 
 
+def boot_old_pair(pair):
+    """Return the active node. No copy is due."""
+    for node in (pair.alice, pair.bob):
+        node.power_on()
+    pair.clock.sleep(300)
+    pair.requests.clear()
+    return json.loads(pair.run("status --json").out)["mail"]["node"]
+
+
+def test_pair_that_boots_learns_of_the_takeover_before_its_next_copy():
+    pair = serving_spare()
+    active = boot_old_pair(pair)
+    succeed(pair, "watch", active)
+    assert "has taken over, and serves the site" in words(pair.run("status", on=active))
+
+
+def test_pair_that_boots_asks_its_spare_until_that_has_answered_once():
+    pair = orphaned()
+    pair.carol.power_off()
+    active = boot_old_pair(pair)
+    assert "spare" not in succeed(pair, "watch", active)
+    pair.carol.power_on()
+    for _ in range(2):
+        succeed(pair, "watch", active)
+    assert pair.requests == ["state", "state"]
+    assert "the last copy has failed" not in succeed(pair, "spare", active)
+
+
 # mailha spare HOST
 
 

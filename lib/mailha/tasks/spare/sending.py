@@ -31,6 +31,9 @@ HOST_ALIAS = "mailha-spare"
 STATE_TIMEOUT = 30.0
 """Seconds in which a spare that is working says so."""
 
+ANSWERED = f"{RUN_DIRECTORY}/answered"
+"""Exists if the spare has said, since this node's boot, whether it has taken over."""
+
 _FIRST_RELEASE = "1.4"
 """A spare of that release does not name it."""
 
@@ -75,10 +78,14 @@ class SpareLink:
         watch = stalls.Watch(self._machine, f"the spare {self.settings.host}", self.work)
         return self._request(request, COPY_TIMEOUT, watch.observe)
 
+    def state(self) -> SpareState:
+        """Return the state of the spare, without waiting for its work."""
+        return self._request(receiving.STATE, STATE_TIMEOUT)
+
     def work(self) -> int | None:
         """Return SpareState.work; None if the spare does not say it."""
         with contextlib.suppress(errors.Failed):
-            return self._request(receiving.STATE, STATE_TIMEOUT).work
+            return self.state().work
         return None
 
     def _request(self, word: str, timeout: float, observe: Observer | None = None) -> SpareState:
@@ -105,13 +112,30 @@ def _state_in(result: ChildResult) -> SpareState:
 
 
 def start_if_due(machine: Machine, view: View) -> None:
-    """Start a copy on the active node, if one is due and none is running. Raises errors.Failed."""
+    """On the active node, start a copy that is due, or ask the spare once after a boot.
+
+    Raises errors.Failed.
+    """
     settings = spare.read(view.situation.cib)
-    if settings:
-        last = spare.contact_with(settings, history.read(machine).spare)
-        # The timer looks once a minute.
-        if abs(machine.clock.wall() - last.begun) >= 60 * settings.interval - 30:
-            start(machine)
+    if settings is None:
+        return
+    last = spare.contact_with(settings, history.read(machine).spare)
+    # The timer looks once a minute.
+    if abs(machine.clock.wall() - last.begun) >= 60 * settings.interval - 30:
+        start(machine)
+    elif not machine.files.exists(ANSWERED):
+        _ask_about_takeover(machine, SpareLink(machine, view, settings))
+
+
+def _ask_about_takeover(machine: Machine, link: SpareLink) -> None:
+    """The spare may have taken over while the pair was off, and the next copy may be hours away."""
+    try:
+        state = link.state()
+    except errors.Failed:
+        return  # the timer's next run asks again, and the copies report a spare that stays away
+    if state.is_serving:  # any other record could replace that of a running copy
+        link.record(replace(link.last_contact(), state=state))
+    machine.files.write_atomic(ANSWERED, b"")
 
 
 def start(machine: Machine) -> None:
