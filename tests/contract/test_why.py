@@ -80,6 +80,9 @@ def test_crash_of_kopanos_database_is_an_outage_of_the_mail(sandbox: Sandbox) ->
     """No input has Kopano's stop, because its next start has replaced that in the history."""
     report = run_why(sandbox, "database-crash").stdout
     assert re.search(r"Mail was down for at least 3\d s \(.*\), because mysqld was", report)
+    slowest = incidents_of(sandbox, "database-crash")[-1]["slowest"]
+    assert slowest == {"action": "start", "resource": "kopano_services", "node": "bob",
+                       "began": 1799502701, "seconds": 14.164}
 
 
 def test_two_faults_within_a_second_are_two_incidents(sandbox: Sandbox) -> None:
@@ -98,6 +101,7 @@ Mail was down for at least 55 s (02:34:56 to 02:35:51), because bob was lost.
   Possible causes: power, hardware, a kernel panic, a hang or a network
   failure. Check its BMC with --bmc bob. Its log will show more when it is
   back.
+  The slowest recorded action was the fencing of bob: 12 s.
   02:35:11  alice fenced bob
   02:35:31  bob came back
 """)

@@ -74,6 +74,7 @@ class IncidentReport:
                      "alone": cause.alone} for cause in causes]
 
         to_do = self.to_do if incident is self.incidents[-1] else []
+        slowest = incident_text.slowest_action(incident)
         return {"begin": incident.began, "end": incident.ended,
                 "text": incident_text.headline(incident, self.losses),
                 "causes": documents(incident.causes), "then": documents(incident.consequences),
@@ -83,6 +84,7 @@ class IncidentReport:
                           "was_on": outage.was_on, "is_on": outage.is_on, "role": outage.role}
                          for outage in incident.outages],
                 "degraded": [period._asdict() for period in incident.degraded],
+                "slowest": slowest._asdict() if slowest else None,
                 "left": [item._asdict() for item in to_do],
                 "inputs": [pe_input.name for pe_input in incident.inputs]}
 

@@ -22,10 +22,11 @@ from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROM
                                 QUORUM, TICKET, CibChange)
 from mailha.why.conditions import CONDITION
 from mailha.why.fencings import Fencing
-from mailha.why.incidents import UNKNOWN, Incident
+from mailha.why.incidents import STOP_WINDOW, UNKNOWN, Incident
 from mailha.why.inputs import SHUTDOWN, SchedulerInput, staying_nodes
 from mailha.why.node_losses import Explanation, LossAnalyzer
-from mailha.why.outages import PROMOTED, Outage, down_resources, running_resources, services
+from mailha.why.outages import (PROMOTED, Outage, TimedAction, down_resources, running_resources,
+                                services)
 from mailha.why.record import time_of_day
 
 SECRET_NAME = re.compile(r"pass|secret|token|key|community", re.IGNORECASE)
@@ -45,6 +46,8 @@ _MONITOR_RESULT_PHRASES = {"0": "was running unexpectedly", "1": "reported an er
 _FAILED_ACTION_PHRASES = {"start": "did not start", "stop": "did not stop",
                           "promote": "could not be promoted",
                           "demote": "could not be demoted"}
+
+_ACTION_NOUNS = {"promote": "promotion", "demote": "demotion"}
 
 _ELEMENT_NOUNS = {"primitive": "resource", "rsc_location": "location constraint",
                   "rsc_order": "order",
@@ -218,17 +221,7 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
     """Return the first sentence of an incident: what was down, for how long, and why."""
     causes = join_names(list(dict.fromkeys(
         explain(cause, incident, losses).text for cause in incident.causes)))
-    # Leave out the outage of a later failback, for example when a node returns: it is a separate
-    # one.
-    until = min((cause.when for cause in incident.consequences
-                 if cause.change.now in (ONLINE, None)),
-                default=math.inf)
-    resources = incident.pe_input.resources
-    shown: list[Outage] = []
-    for outage in sorted(incident.outages, key=lambda outage: outage.began):
-        if outage.began <= until:
-            shown.append(outage)
-            until = max(included.ended or math.inf for included in shown)
+    shown = _main_outages(incident)
     if not shown and incident.duplicates:
         return f"At {time_of_day(incident.began)}, {causes}."
     if not shown:
@@ -245,13 +238,9 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
         if incident.is_disruptive:
             return f"The cluster started at {time_of_day(incident.pe_input.when)}, after {causes}."
         return f"Nothing was interrupted at {time_of_day(incident.began)}, when {causes}."
-    mail = [outage for outage in shown if outage.resource in resources
-            and matches(resources[outage.resource].type, MAIL)]
-    if mail:
-        mail += _failed_databases(incident)
-    shown = mail or [outage for outage in shown if outage.role != PROMOTED] or shown
-    names = "Mail" if mail else _format_names({outage.resource for outage in shown},
-                                              incident.pe_input)
+    names = _format_names({outage.resource for outage in shown}, incident.pe_input)
+    if _of_type(shown, MAIL, incident):
+        names = "Mail"
     if shown[0].role == PROMOTED:
         begin_phrase, duration_phrase = "lost the promoted instance", "had no promoted instance"
     else:
@@ -267,13 +256,52 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
             f"because {causes}.")
 
 
-def _failed_databases(incident: Incident) -> list[Outage]:
-    """Return the outages of failed databases. The mail is down before Pacemaker restarts it."""
-    resources = incident.pe_input.resources
+def _main_outages(incident: Incident) -> list[Outage]:
+    """Return the outages that the headline counts: those of the mail, if it was down."""
+    # Leave out the outage of a later failback, for example when a node returns: it is a separate
+    # one.
+    until = min((cause.when for cause in incident.consequences
+                 if cause.change.now in (ONLINE, None)),
+                default=math.inf)
+    first: list[Outage] = []
+    for outage in sorted(incident.outages, key=lambda outage: outage.began):
+        if outage.began <= until:
+            first.append(outage)
+            until = max(included.ended or math.inf for included in first)
+    mail = _of_type(first, MAIL, incident)
+    if not mail:
+        return [outage for outage in first if outage.role != PROMOTED] or first
+    # Without its database, the mail is down before Pacemaker restarts it.
     failed = {cause.change.key[-1] for cause in incident.causes if cause.change.key[0] == FAILURE}
-    databases = {name for name in failed & resources.keys()
-                 if matches(resources[name].type, STORES)}
-    return [outage for outage in incident.outages if outage.resource in databases]
+    stores = _of_type(first, STORES, incident)
+    return [*mail, *(outage for outage in stores if outage.resource in failed)]
+
+
+def _of_type(outages: Sequence[Outage], types: tuple[str, ...], incident: Incident) -> list[Outage]:
+    """Return the outages of the resources whose agent matches one of some patterns."""
+    resources = incident.pe_input.resources
+    return [outage for outage in outages
+            if outage.resource in resources and matches(resources[outage.resource].type, types)]
+
+
+def slowest_action(incident: Incident) -> TimedAction | None:
+    """Return the longest recorded action during the outage that the headline reports."""
+    outages = _main_outages(incident)
+    if not outages:
+        return None
+    # An action after the last input of an outage without an end belongs to another incident.
+    open_end = incident.ended + STOP_WINDOW
+    return incident.slowest_action(min(outage.began for outage in outages),
+                                   max(outage.ended or open_end for outage in outages))
+
+
+def _describe_slowest(slowest: TimedAction) -> str:
+    if slowest.action == "stonith":
+        action = f"fencing of {slowest.node}"
+    else:
+        noun = _ACTION_NOUNS.get(slowest.action, slowest.action)
+        action = f"{noun} of {slowest.resource} on {slowest.node}"
+    return f"The slowest recorded action was the {action}: {slowest.seconds:.0f} s."
 
 
 def _describe_stops(incident: Incident) -> str:
@@ -309,6 +337,8 @@ def remarks(incident: Incident, losses: LossAnalyzer) -> list[str]:
             sentences.append(
                 "Clients may have waited longer, until the provider had moved the address: see "
                 f"'journalctl -u mailha-address@{outage.resource}' on {outage.is_on}.")
+    if slowest := slowest_action(incident):
+        sentences.append(_describe_slowest(slowest))
     if any(outage.unrecorded for outage in incident.outages):
         sentences.append("The end of this outage is unknown: all nodes stopped before it was "
                          "saved, or the records of that time are missing.")

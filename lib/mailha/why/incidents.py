@@ -23,7 +23,8 @@ from mailha.why.inputs import SHUTDOWN, SchedulerInput, leaving_nodes, staying_n
 from mailha.why.logs import Logs
 from mailha.why.node_losses import STILL_RUNNING, Explanation, LossAnalyzer
 from mailha.why.outages import (DOWN, PROMOTED, UNRECORDED, UP, Outage, ResourceEvent,
-                                degraded_since, find_outages, role_of, services)
+                                TimedAction, degraded_since, find_outages, role_of, services,
+                                timed_actions)
 
 UNKNOWN: Key = ("unknown",)
 """The key of a cause whose input is missing."""
@@ -68,6 +69,8 @@ class Incident:
     consequences: the later changes, such as the return of a node.
     actions: the actions that the cluster took.
     inputs: all inputs that belong to the incident.
+    timed: the recorded actions on the resources of `actions` and `outages`, at any time.
+    fencing_ordered: for each node, the time of the first input that plans its fencing.
     maintenance_ended: the time when maintenance mode ended, if that was shortly before.
     estimated: True if the outages are counted from the last line of a log, so they may have been
         shorter.
@@ -81,6 +84,8 @@ class Incident:
     fencing: list[Fencing] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
     degraded: list[DegradedPeriod] = field(default_factory=list)
+    timed: list[TimedAction] = field(default_factory=list)
+    fencing_ordered: dict[str, int] = field(default_factory=dict)
     maintenance_ended: int = 0
     estimated: bool = False
 
@@ -155,6 +160,22 @@ class Incident:
         """Add an input and the cluster's actions for it."""
         self.actions += sorted(effects.difference(self.actions))
         self.inputs.append(pe_input)
+        for verb, _, node in effects:
+            if verb == "stonith":
+                self.fencing_ordered.setdefault(node, pe_input.when)
+
+    def slowest_action(self, began: float, ended: float) -> TimedAction | None:
+        """Return the longest action that ran in a period, unless each took less than a second."""
+        actions = list(self.timed)
+        for node, ordered in self.fencing_ordered.items():
+            ends = [fencing.when for fencing in self.fencing
+                    if fencing.target == node and fencing.succeeded]
+            if ends:
+                actions.append(TimedAction("stonith", "", node, ordered, min(ends) - ordered))
+        in_period = [action for action in actions
+                     if action.began < ended and action.began + action.seconds > began]
+        slowest = max(sorted(in_period), key=lambda action: action.seconds, default=None)
+        return slowest if slowest and slowest.seconds >= 1 else None
 
 
 class Episode(NamedTuple):
@@ -348,7 +369,19 @@ def _assign_outages(incidents: Sequence[Incident], episode: Episode, fencings: S
                 unexplained.append(Incident([Cause(CibChange(UNKNOWN, None, None), outage.began,
                                                    frozenset())], inputs[-1], inputs=[inputs[-1]]))
             unexplained[-1].outages.append(outage)
+    _assign_actions([*incidents, *unexplained], series)
     return unexplained
+
+
+def _assign_actions(incidents: Sequence[Incident], series: Sequence[SchedulerInput]) -> None:
+    """Give each incident the recorded actions on its resources."""
+    by_resource: dict[str, list[TimedAction]] = {}
+    for action in timed_actions(series):
+        by_resource.setdefault(action.resource, []).append(action)
+    for incident in incidents:
+        names = {name for _, name, _ in incident.actions}
+        for name in names.union(outage.resource for outage in incident.outages):
+            incident.timed += by_resource.get(name, [])
 
 
 def _add_step(step: InputAnalysis, incidents: list[Incident]) -> None:

@@ -36,6 +36,8 @@ FIRST_START_WINDOW = 120
 """A history keeps only the last start. It counts as the first one for this many seconds after the
 inputs have ended, or after the cluster has started again."""
 
+_TIMED_OPERATIONS = ("start", "stop", "promote", "demote")
+
 
 class ResourceEvent(NamedTuple):
     """A state change of a resource on a node."""
@@ -61,6 +63,19 @@ class Outage(NamedTuple):
     is_on: str
     role: str = STARTED
     unrecorded: bool = False
+
+
+class TimedAction(NamedTuple):
+    """An action of the cluster that has ended.
+
+    action: one of _TIMED_OPERATIONS, or "stonith", which has no resource.
+    """
+
+    action: str
+    resource: str
+    node: str
+    began: int
+    seconds: float
 
 
 def role_of(resource: Resource) -> str:
@@ -144,6 +159,18 @@ def degraded_since(series: Sequence[SchedulerInput], resource: str, node: str, u
     for when, is_degraded in results:
         since = (since or when) if is_degraded else 0
     return since
+
+
+def timed_actions(series: Sequence[SchedulerInput]) -> set[TimedAction]:
+    """Return the actions in the histories. They lack a stop that a start has replaced."""
+    actions = set()
+    for pe_input in series:
+        for name, node, operation in _operations(pe_input):
+            kind = operation.get("operation", "")
+            if kind in _TIMED_OPERATIONS:
+                actions.add(TimedAction(kind, name, node, number(operation, "last-rc-change"),
+                                        number(operation, "exec-time") / 1000))
+    return actions
 
 
 def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
