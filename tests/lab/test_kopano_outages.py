@@ -245,6 +245,19 @@ def test_why_calls_a_crash_of_the_database_an_outage_of_the_mail(site):
     sh(site.lab, node, "crm_resource --wait")
     explanation = words(task(site.lab, node, "why"))
     assert "Mail was down" in explanation and DATABASE in explanation
+    assert "The slowest recorded action was the" in explanation
+
+
+def test_why_does_not_call_a_reload_an_outage(site):
+    def outages():
+        report = json.loads(task(site.lab, site.active, "why", "--all", "--json").stdout)
+        return [incident["away"] for incident in report["incidents"] if incident["away"]]
+
+    before = outages()
+    change = f"crm_resource -r {KOPANO} --{{}}-parameter optional_services".format
+    sh(site.lab, site.active, f"{change('set')} --parameter-value ical; crm_resource --wait")
+    sh(site.lab, site.active, f"{change('delete')}; crm_resource --wait")
+    assert outages() == before
 
 
 def queue_messages(lab, node, names):
