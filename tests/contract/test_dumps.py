@@ -23,18 +23,27 @@ from mailha.node.machine import Machine
 from mailha.products.dumps import kind_of
 from mailha.services.contents import Contents, SiteUnit
 from mailha.site.backup import layout
+from mailha.tasks import omitting
 from mailha.tasks.restore import databases, record
 
 verb, name = sys.argv[1:]
+site = Contents("mail", units=[SiteUnit(name + ".service", "services", True)])
 if verb == "dump":
-    site = Contents("mail", units=[SiteUnit(name + ".service", "services", True)])
     [dump] = layout.databases(Machine(), [], site)
     variables = dict(os.environ, HOME="/root", file=dump.file)
     sys.exit(subprocess.run(dump.command, env=variables).returncode)
+if verb == "omitted":
+    [dump] = layout.databases(Machine(), [], site)
+    def run(command, environment):
+        return Machine().children.run(command, timeout=60, environment=environment)
+    for directory in omitting.data_directories(Machine(), [dump], ["/var/lib"]).values():
+        print(*omitting.find(Machine(), dump, directory, run).paths)
+    sys.exit()
 restore = record.Restore(Machine())
 place = record.DataPlace("/var/lib", "/var/lib", "/", "/var/lib")
 restore.record = record.RestoreRecord("", "", [], "", places=[place])
 saved = types.SimpleNamespace(dump_file=lambda name: f"{DUMPS}/{{name}}.{{kind_of(name).suffix}}")
+saved.facts = types.SimpleNamespace(omitted={{}})
 try:
     print(databases.load(restore, saved, name))
 except errors.Failed as error:
@@ -45,6 +54,7 @@ FUNCTIONS = r"""
 cd /; ulimit -n 1024
 dump() { python3 /root/program dump "$1"; }
 load() { python3 /root/program load "$1"; }
+omitted() { python3 /root/program omitted "$1"; }
 refused() { ! "$@" 2>&1; }
 await() { timeout 120 sh -c 'until "$@" >/dev/null 2>&1; do sleep 0.1; done' - "$@"; }
 end() { pid=$(head -n 1 "$1"); kill $pid; await sh -c "! grep -v ') Z' /proc/$pid/stat"; }
@@ -176,6 +186,24 @@ def test_postgresql_on_another_port_is_saved_and_restored(sh):
         pg_createcluster --port 5440 $version own -- --no-sync; control start
         sql 'CREATE TABLE saved ()'; dump bm-postgresql; sql 'DROP TABLE saved'; control stop
         load bm-postgresql; control start; sql 'TABLE saved'; dump bm-postgresql""")
+
+
+@pytest.mark.weekly
+def test_postgresql_is_restored_without_the_files_that_its_dump_replaces(sh):
+    functions = """
+        version=$(ls /etc/postgresql); name=postgresql@$version-main
+        sql() { runuser -u postgres -- psql -Atc "$@"; }
+        control() { pg_ctlcluster --skip-systemctl-redirect $version main $1 >/dev/null 2>&1; }
+    """
+    sh(f"""{functions} [ -d /var/lib/postgresql/$version/main/base ] ||
+            {{ pg_dropcluster $version main; pg_createcluster $version main -- --no-sync; }}
+        control start; sql 'CREATE DATABASE mail'; sql 'CREATE TABLE saved ()' mail""")
+    allow = "sql 'ALTER DATABASE mail ALLOW_CONNECTIONS {}'; dump $name; omitted $name".format
+    assert "/" not in sh(functions + allow("false"))
+    paths = sh(functions + allow("true")).partition("\n")[2]
+    assert "/base " in paths and "/pg_wal " in paths and "conf" not in paths
+    sh(f"""{functions} control stop; rm -rf {paths}
+        load $name; control start; sql 'TABLE saved' mail""")
 
 
 def test_redis_with_another_configuration_is_saved_and_restored(sh):

@@ -124,3 +124,92 @@ def test_manual_repairs_a_restore_of_1_2(kopano):
     assert MIN_UID_GAP < now.pop(3) - known.pop(3) < MIN_GAP
     assert all(new > old + MIN_GAP for old, new in zip(known, now)) and name == 2
     kopano.sh("save")
+
+
+SAVED_DIRECTORY, DUMP = "/backup/var/lib/mysql", "/backup/var/backups/mailha/dumps/mariadb.sql"
+
+DESCRIPTION = "/backup/var/backups/mailha/dumps/description.json"
+
+OTHER_KINDS = """CREATE DATABASE \\`web-mail\\`; USE \\`web-mail\\`;
+CREATE TABLE old (id INT) ENGINE=MyISAM; CREATE VIEW seen AS SELECT * FROM old;
+CREATE TABLE parts (id INT) PARTITION BY HASH (id) PARTITIONS 2;
+CREATE TABLE words (body TEXT, FULLTEXT (body)); INSERT INTO words VALUES ('saved')"""
+
+
+def saved_names(machine):
+    return set(machine.sh(f"ls {SAVED_DIRECTORY}").split())
+
+
+@pytest.mark.weekly
+def test_database_is_saved_once_and_no_restore_goes_without_it(kopano):
+    kopano.sh(f"""sql "{OTHER_KINDS}"; cd /var/lib/mysql; install -d -o mysql exports
+        touch key.pem notes exports/old.sql; cd /; save; sql 'DROP DATABASE `web-mail`' """)
+    names = saved_names(kopano)
+    assert {"key.pem", "notes", "exports", "lost+found"} <= names
+    assert names.isdisjoint(["kopano", "mysql", "web@002dmail", "ibdata1", "ib_logfile0"])
+    kopano.sh(f"sed -i s/saved/corrected/ {DUMP}")
+    assert "or load it as it is with --ignore mariadb" in kopano.sh("! exchange-data pair : 2>&1")
+    assert "warning" not in kopano.restore("pair", ignored="mariadb")
+    assert kopano.sh("sql 'SELECT * FROM `web-mail`.words'") == "corrected"
+    assert kopano.sh("stat -c %U /var/lib/mysql; ls /var/lib/mysql/key.pem").startswith("mysql")
+    for damage in ("truncate -s -200", "rm"):
+        refusal = kopano.sh(f"{damage} {DUMP}; ! IGNORED=mariadb exchange-data fresh : 2>&1")
+        assert "the backup has no other copy of mariadb" in refusal
+
+
+@pytest.mark.weekly
+def test_database_is_restored_from_its_dump_without_the_description(kopano):
+    group = """<group id="all"><primitive id="disk" class="ocf" provider="heartbeat"
+        type="Filesystem"><instance_attributes id="a"><nvpair id="b" name="fstype" value="ext4"/>
+        <nvpair id="c" name="directory" value="/var/lib/mysql"/>
+        </instance_attributes></primitive>"""
+    kopano.sh(f"save; sql 'DROP DATABASE kopano'; rm {DESCRIPTION}")
+    cib = kopano.sandbox.path(DUMP).with_name("cib.xml")
+    text = cib.read_text().replace("<resources>", f"<resources>{group}")
+    cib.write_text(text.replace("</resources>", "</group></resources>"))
+    kopano.restore("pair", ignored="mariadb")
+    assert kopano.sh("stat -c %U /var/lib/mysql; sql 'SELECT * FROM singleinstances'") == "mysql\n7"
+
+
+@pytest.mark.weekly
+def test_spare_gets_the_files_only_while_the_dump_lacks_a_table(kopano):
+    copy = "exchange-data copy kopano /var/lib/kopano /var/lib/mysql; du -sb /backup"
+    kopano.write("/root/.my.cnf", "[mysqldump]\nignore-table=kopano.changes\n")
+    print(kopano.sh(copy))
+    assert {"kopano", "ibdata1"} <= saved_names(kopano)
+    print(kopano.sh(f"rm /root/.my.cnf; {copy}; sql 'DROP DATABASE kopano'"))
+    assert saved_names(kopano).isdisjoint(["kopano", "ibdata1"])
+    assert "warning" not in kopano.restore("fresh")
+    assert kopano.sh("sql 'SELECT * FROM singleinstances'") == "7"
+
+
+@pytest.mark.weekly
+def test_files_are_saved_too_if_the_dump_lacks_anything(kopano):
+    for option in (
+        "ignore-table=kopano.changes",
+        "ignore-table-data=kopano.changes",
+        "ignore-database=kopano",
+        "no-data",
+        "where=0",
+    ):
+        kopano.write("/root/.my.cnf", f"[mysqldump]\n{option}\n")
+        kopano.sh("save")
+        assert {"kopano", "ibdata1"} <= saved_names(kopano), option
+    kopano.sh("rm /root/.my.cnf; save")
+    assert "kopano" not in saved_names(kopano)
+    for change in (
+        "printf '[mysqld]\\ndatadir=/var/lib/kopano\\n' >/etc/mysql/mariadb.conf.d/zz.cnf",
+        "rm /etc/mysql/mariadb.conf.d/zz.cnf; touch /var/lib/mysql/binlog.index",
+    ):
+        kopano.sh(f"{change}; save")
+        assert {"kopano", "ibdata1"} <= saved_names(kopano), change
+
+
+@pytest.mark.weekly
+@pytest.mark.parametrize("ignored", ["", "mariadb"])
+def test_backup_of_1_5_is_restored_from_its_dump_or_its_files(kopano, ignored):
+    kopano.sh(f"""export WHOLE=yes DURING='. /root/functions; stop'; save; start
+        sed -i 's/, "omitted": {{}}//' {DESCRIPTION}
+        sql 'DROP DATABASE kopano' """)
+    kopano.restore("pair", ignored)
+    assert kopano.sh("sql 'SELECT * FROM singleinstances'") == "7"

@@ -38,6 +38,8 @@ def test_no_user_gets_the_message_of_another_one(cluster: ServingCluster) -> Non
     cluster.lab.copy_in(node, "/root/program", PROGRAM.encode(), 0o755)
     cluster.run("mailha", "backup", "--", "/root/program", node=node, timeout=300)
     cluster.run("sh", "-ec", documented("tar --extract"), node=node, timeout=300)
+    saved = cluster.run("ls", f"{DIRECTORY}/var/lib/mysql", node=node).split()
+    assert "performance_schema" in saved and {"ibdata1", "kopano"}.isdisjoint(saved)
     cluster.run("mailha", "restore", "--yes", DIRECTORY, node=node, timeout=600)
     cluster.forget_mail()
     lines = cluster.run("python3", "-", node=node, input=OTHER_USER, timeout=300).splitlines()

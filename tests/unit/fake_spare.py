@@ -47,6 +47,7 @@ def stand_ins(monkeypatch):
     monkeypatch.setattr(proof, "subprocess", SimpleNamespace(run=_run, DEVNULL=0, PIPE=0))
     monkeypatch.setattr(serving.lost_addresses, "connect", _connect)
     monkeypatch.setattr(plan.packages, "list_software", lambda *arguments: {"system": "debian 12"})
+    monkeypatch.setattr(plan, "_size_of_databases", lambda *arguments: 0)
     monkeypatch.setattr(plan.configuration, "_copied_text_files", _settings)
     monkeypatch.setattr(on_machine.MachineRestore, "require_safe", lambda *arguments: None)
     monkeypatch.setattr(on_machine.MachineRestore, "steps", _steps)

@@ -8,6 +8,7 @@ import fcntl
 import json
 import os
 import shlex
+import subprocess
 import tempfile
 from pathlib import Path
 
@@ -95,6 +96,19 @@ def test_file_that_a_script_writes_is_reported_once_unless_it_is_a_log(tmp_path,
         file.write(bytes(MIN_WRITTEN))
         target_check("script", warnings, machine, str(tmp_path)).check_process(1)
     assert len(warnings) == count
+
+
+def test_bad_copy_of_a_script_is_found_if_a_database_is_left_out():
+    given = ["/srv/sys", "/etc", DIRECTORY]
+    command = ["cp", "-c", "read line", "-a", *given, "/copy"]
+    with subprocess.Popen(command, executable="sh", stdin=subprocess.PIPE) as child:
+        machine = FakeMachine()
+        machine.processes.cgroup_of = lambda pid: "/system.slice/mailha-backup-7-0.scope"
+        machine.cgroups.processes = lambda scope: [child.pid]
+        while not Path(f"/proc/{child.pid}/cmdline").read_bytes():
+            pass
+        with pytest.raises(errors.Failed, match="would drop the leading directories"):
+            target_check("script", [], machine).check_process(child.pid, given)
 
 
 @pytest.fixture

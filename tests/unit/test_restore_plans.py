@@ -23,6 +23,7 @@ from mailha.steps import configuration, runner
 from mailha.tasks import description
 from mailha.tasks.restore import earlier, on_machine, on_pair, places, queues
 from mailha.tasks.restore.extracted import ExtractedBackup
+from mailha.tasks.restore.places import require_room
 from mailha.tasks.restore.record import EarlierSite, Restore, RestoreRecord
 
 POSTFIX = """<primitive id="mta" class="ocf" provider="mailha" type="postfix">
@@ -217,6 +218,39 @@ def test_mail_is_not_restored_with_the_uid_of_another_user(site, databases, monk
     with pytest.raises(errors.Failed, match="vmail has uid") if shift else contextlib.nullcontext():
         restore_on_pair(site)
     assert tree(site.disk / "anna") == ({"2": "today"} if shift else {"1": "saved"})
+
+
+def test_uid_of_a_directory_is_compared_although_the_archive_lacks_it(site, databases, monkeypatch):
+    def accounts(node, backup=""):
+        return SimpleNamespace(uids={"mysql": 70000 if backup else 70001})
+
+    monkeypatch.setattr(on_pair.users, "read", accounts)
+    (site.backup / "etc").mkdir()
+    sample = {str(site.disk): [70000, 70000, 0o700]}
+    with pytest.raises(errors.Failed, match="mysql has uid 70000"):
+        restore_on_pair(site, site.saved(paths=[f"{site.disk}/anna"], sample=sample))
+
+
+def omitted(directory):
+    return {"mariadb": {"directory": str(directory), "names": ["ibdata1"], "size": 1 << 50}}
+
+
+def test_restore_needs_room_for_a_database_that_the_backup_has_only_as_a_dump(site, databases):
+    restore = OnPair(site)
+    list(restore.plan(site.saved()))
+    require_room(Machine(), restore.record, site.saved(omitted=omitted("/other")).facts, "")
+    with pytest.raises(errors.Failed, match="but the backup needs"):
+        require_room(Machine(), restore.record, site.saved(omitted=omitted(site.disk)).facts, "")
+
+
+@pytest.mark.parametrize("is_restored", [True, False])
+def test_ignored_dump_is_loaded_if_its_directory_would_be_empty(site, databases, is_restored):
+    saved = site.saved("mariadb", omitted=omitted(site.disk if is_restored else "/other"))
+    restore = OnPair(site)
+    list(restore.plan(saved))
+    restore.record.dumps = ["mariadb"]
+    titles = [step.title for step in places.exchange_steps(restore, saved)]
+    assert any("load the dump of mariadb" in title for title in titles) == is_restored
 
 
 @pytest.mark.parametrize("has_the_directory", [True, False])

@@ -21,10 +21,12 @@ from mailha.node import stalls
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.site.backup import layout
-from mailha.tasks.description import Description
+from mailha.tasks.description import Description, OmittedFiles
 from mailha.tasks.spare import changes, snapshot, transfer
 
 MAIL = {"anna/new/1": "to anna", "anna/dovecot.index": "1"}
+
+DUMP = layout.DatabaseDump("mariadb", "", [])
 
 FIRST, CHANGES, SNAPSHOT, ADDING = "first", "changes", "snapshot", "adding"
 
@@ -39,7 +41,8 @@ class Copy(transfer.SpareCopy):
     def __init__(self, top):
         self.mail, self.mirror = top / "mail", Path(f"{top}/mirror{top}/mail")
         self._machine, self._paths, self._top = Machine(), [str(self.mail)], top
-        self._ssh, self._plan = ["ssh"], SimpleNamespace(databases=["mariadb"])
+        self._ssh, self._plan = ["ssh"], SimpleNamespace(databases=[DUMP])
+        self.waiting, self.omitted = {}, {}
         self.running, self.before, self.codes = contextlib.nullcontext, {}, []
         fill(self.mail, MAIL)
         Path(f"{top}/mirror{layout.DIRECTORY}").mkdir(parents=True)
@@ -60,6 +63,12 @@ class Copy(transfer.SpareCopy):
 
     def dump_databases(self, **options):
         self._act("dumps")
+
+    def _data_directories(self):
+        return self.waiting
+
+    def _find_omitted(self, directories):
+        return self.omitted
 
     def _act(self, kind):
         if action := next(self.before.get(kind, iter(())), None):
@@ -319,6 +328,24 @@ def test_directory_without_a_snapshot_is_named_unless_it_has_a_dump(
     described = copy.send(dumps=[change], changes=[change])
     assert copy.relative(described.unsettled) == ["inbox"]
     assert tree(copy.mirror)["inbox/index"] == "new"
+
+
+def test_files_that_a_dump_replaces_are_never_sent_and_return_if_it_fails(copy):
+    raw = {"sql/ibdata1": "1", "sql/mail/a.ibd": "1"}
+    rest = {"sql/performance_schema/db.opt": "1", "sql/key.pem": "1", "sql2/mail": "1"}
+    fill(copy.mail, {**raw, **rest})
+    copy.waiting = {"mariadb": f"{copy.mail}/sql"}
+    dumped = {"mariadb": OmittedFiles(f"{copy.mail}/sql", ["ibdata1", "mail"], 2)}
+    write, seen = copy.writing(raw), []
+
+    def note():
+        seen.append(raw.items() <= tree(copy.mirror).items())
+
+    for copy.omitted, expected in ((dumped, rest), ({}, {**raw, **rest}), (dumped, rest)):
+        described = copy.send(dumps=[note], changes=[write] * 3, adding=[write])
+        assert tree(copy.mirror) == {**MAIL, **expected}
+        assert all(os.path.isdir(f"{copy._top}/mirror{path}") for path in described.sample)
+    assert seen == [False, False, True]
 
 
 def test_snapshot_keeps_the_modes_and_leaves_no_file_behind(copy):

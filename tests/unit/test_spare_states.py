@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from types import SimpleNamespace
 
 import fake_spare
 import pytest
@@ -37,7 +38,7 @@ from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
 from mailha.site import spare
 from mailha.sync.peers import AUTHORIZED_KEYS
-from mailha.tasks.spare import command, copies, serving
+from mailha.tasks.spare import command, copies, plan, serving
 from mailha.tasks.spare.receiving import PAIR, SERVING
 from mailha.tasks.spare.state import State
 
@@ -518,6 +519,24 @@ def test_logins_at_a_remote_server_are_reported_with_the_plan(path, text):
     assert "warning" not in succeed(pair, "spare carol --dry-run")
     pair.alice.write(path, text)
     assert "directory or database at 192.0.2.53" in succeed(pair, "spare carol --dry-run")
+
+
+@pytest.mark.parametrize(
+    "free, code, text",
+    [
+        (309, 1, "but the spare needs 310"),
+        (310, 0, "but the spare needs 390"),
+        (390, 0, "becomes the spare"),
+    ],
+)
+def test_spare_needs_room_for_a_database_once_and_for_its_dumps(monkeypatch, free, code, text):
+    pair = without_spare()
+    disk = SimpleNamespace(used=110 << 30, free=free << 30)
+    monkeypatch.setattr(plan.space, "measure", lambda *arguments: [disk])
+    monkeypatch.setattr(plan, "_size_of_databases", lambda *arguments: 10 << 30)
+    result = pair.run("spare carol --dry-run")
+    assert result.code == code and text in words(result)
+    assert ("the spare needs" in words(result)) == (free < 390)
 
 
 def test_new_host_key_of_the_spare_is_accepted_only_after_the_join_command():

@@ -28,8 +28,8 @@ _UNIT_DIRECTORIES = (
 _SLAPD_DEBIAN, _SLAPD_SUSE = "/etc/default/slapd", "/etc/sysconfig/openldap"
 
 MYSQL_FILES = ("mysql/user.frm", "mysql.ibd")
-_DATABASE_FILES = (*MYSQL_FILES, "PG_VERSION")
-"""One of these is in the data directory of MariaDB, MySQL or PostgreSQL."""
+_DATABASE_FILES = (*MYSQL_FILES, "performance_schema", "PG_VERSION")
+"""One of these is in the data directory of MariaDB, MySQL or PostgreSQL, also in a backup."""
 
 
 def is_database(directory: str) -> bool:

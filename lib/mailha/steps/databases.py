@@ -31,6 +31,18 @@ def change(machine: Machine, command: list[str], database: str, statements: str)
     return local(machine).run(with_database, stdin=statements, timeout=COPY_TIMEOUT)
 
 
+def locate(machine: Machine, name: str) -> list[str]:
+    """Return the directories that the configuration of a server names, the main one first."""
+    kind = dumps.kind_of(name)
+    assert kind is not None
+    return _locate(machine, kind, dumps.load_variables(machine, kind, name, ""))
+
+
+def _locate(machine: Machine, kind: dumps.Dump, variables: list[str]) -> list[str]:
+    found = local(machine).run(["env", *variables, *kind.command("locate")]).splitlines()
+    return list(dict.fromkeys(os.path.realpath(path) for path in found))
+
+
 def as_owner(
     machine: Machine, name: str, action: str, dump: str, require_own: Callable[[str], None]
 ) -> list[str]:
@@ -42,8 +54,7 @@ def as_owner(
     node, kind = local(machine), dumps.kind_of(name)
     assert kind is not None
     variables = dumps.load_variables(machine, kind, name, dump)
-    found = node.run(["env", *variables, *kind.command("locate")]).splitlines()
-    directories = list(dict.fromkeys(os.path.realpath(path) for path in found))
+    directories = _locate(machine, kind, variables)
     for directory in directories or ["its directory"]:
         require_own(directory)
     owner = node.run(["stat", "-c", "%U", directories[0]])

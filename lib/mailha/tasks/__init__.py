@@ -17,6 +17,7 @@ safeguard       end a task with mail running
 joining         the first SSH login to another machine
 preflight       the checks of a machine that joins a pair
 saving          run a program on the site's data, with the dumps of its databases
+omitting        the files of a database that its dump replaces
 description     what a backup says about its site
 extension       the services and data that are new on the active node
 """

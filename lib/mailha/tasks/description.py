@@ -43,6 +43,23 @@ SAMPLE_SIZE = 200
 
 
 @dataclass
+class OmittedFiles:
+    """The entries of a data directory that a backup lacks, because a dump replaces them.
+
+    size: the bytes that they took.
+    """
+
+    directory: str
+    names: list[str]
+    size: int
+
+    @property
+    def paths(self) -> list[str]:
+        """The entries with their directory."""
+        return [f"{self.directory}/{name}" for name in self.names]
+
+
+@dataclass
 class Description:
     """A backup, and the machine that made it. A fact that is empty is unknown.
 
@@ -52,6 +69,7 @@ class Description:
     points: the result of layout.mount_points().
     sample: the uid, gid and mode of some directories.
     dumps: the SHA-256 of each database's dump; "" for one that was left out.
+    omitted: for each database whose dump is its only copy, the files that were left out.
     sqlite: the SHA-256 of layout.SQLITE_COPIES; "" if the backup has no such file.
 
     software: the arguments of packages.NodeSoftware.
@@ -101,6 +119,15 @@ class Description:
     changed: list[str] | None = None
     unsettled: list[str] = field(default_factory=list)
     failed_dumps: dict[str, str] = field(default_factory=dict)
+    omitted: dict[str, OmittedFiles] = field(default_factory=dict)
+
+    @property
+    def omitted_paths(self) -> list[str]:
+        """The paths of all entries in `omitted`."""
+        paths = []
+        for files in self.omitted.values():
+            paths += files.paths
+        return paths
 
 
 OF_MACHINE = """software needed repositories debconf base_units skeleton parents firewalls closed

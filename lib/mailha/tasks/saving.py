@@ -40,8 +40,8 @@ from mailha.status.gather import View
 from mailha.steps.transitions import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
 from mailha.sync.inotify import IN_OPEN, DirectoryWatcher
-from mailha.tasks import description
-from mailha.tasks.description import Description
+from mailha.tasks import description, omitting
+from mailha.tasks.description import Description, OmittedFiles
 
 BAN_DURATION = 120.0
 """How long the ban lasts unless it is renewed, in seconds.
@@ -159,6 +159,11 @@ class Backup:
         self._services_have_stopped = False
         self._is_interrupted = False
 
+    @property
+    def paths(self) -> list[str]:
+        """The arguments of the backup program. They are final after the dumps."""
+        return self._description.paths
+
     def run(
         self,
         command: Sequence[str],
@@ -168,6 +173,8 @@ class Backup:
         """Run the backup. Return the program's exit code, which is negative for a signal."""
         with self.running():
             self.dump_databases()
+            if not self._description.is_stopped:
+                self._omit_dumped_files()
             if self._plan.sqlite:
                 self._dump_sqlite(self._plan.sqlite)
             if self._plan.stopped:
@@ -175,7 +182,7 @@ class Backup:
             description.write(self._machine, self._description, self._plan.directory)
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
             with self._noting_reader():
-                argv = [*command, *self._description.paths]
+                argv = [*command, *self.paths]
                 return self._run_in_scope(argv, observe, umask=programs.UMASK, stdout=stdout)
 
     @contextlib.contextmanager
@@ -207,6 +214,32 @@ class Backup:
             self._description.dumps[database.name] = description.digest(
                 self._machine.root + database.file, self._check
             )
+
+    def _omit_dumped_files(self) -> None:
+        """Take the files that the finished dumps replace out of the paths."""
+        machine, described = self._machine, self._description
+        tops = set(described.paths).intersection(described.points)
+        databases = [
+            database
+            for database in self._plan.databases
+            if omitting.origin(machine, database) in tops
+        ]
+        directories = omitting.data_directories(machine, databases, described.points)
+        for name, omitted in self._find_omitted(directories).items():
+            if omitting.replace_path(machine, described, omitted):
+                described.omitted[name] = omitted
+                self._say(f"{self._plan.node}: leave out the files of {name}, which its dump has")
+
+    def _find_omitted(self, directories: Mapping[str, str]) -> dict[str, OmittedFiles]:
+        """Return the files in these directories that each successful dump replaces."""
+        found = {}
+        for database in self._plan.databases:
+            directory = directories.get(database.name)
+            if directory and self._description.dumps.get(database.name):
+                omitted = omitting.find(self._machine, database, directory, self.capture)
+                if omitted.names:
+                    found[database.name] = omitted
+        return found
 
     def _dump_sqlite(self, database: DatabaseDump) -> None:
         self._say(f"{self._plan.node}: copy the SQLite databases")

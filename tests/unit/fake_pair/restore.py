@@ -38,7 +38,7 @@ def backup(directory, ignored=()):
         ignored=ignored,
         title="the backup",
         is_described=True,
-        facts=SimpleNamespace(failed_dumps={}),
+        facts=SimpleNamespace(failed_dumps={}, omitted={}),
         is_readable_by_all=False,
         make_private=lambda: here().write(CLOSED, directory),
         site=Contents(address="192.0.2.200"),

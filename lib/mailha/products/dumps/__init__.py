@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The databases that a backup must dump, because their files cannot be copied while they run.
 
-SQLite has no server; see sqlite.py. Each other kind of database has one script in this folder. Its
-first argument is one of these actions.
+SQLite has no server; see sqlite.py. raw_files.py says which files a dump replaces. Each other kind
+of database has one script in this folder. Its first argument is one of these actions.
 
 For a running server, as root; see client_command():
     dump    writes the dump to $file, and the server's directory to origin_file()

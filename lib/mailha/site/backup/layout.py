@@ -179,6 +179,11 @@ def mount_points(machine: Machine, disks: Sequence[Resource], site: Contents) ->
             **disk_points(machine, disks)}
 
 
+def has_data(point: str) -> bool:
+    """Return False for the mount point of a disk that only holds the sources of bind mounts."""
+    return not point.startswith("/var/lib/mailha")
+
+
 def data(machine: Machine, points: dict[str, str]) -> list[str]:
     """Return paths that cover the disks exactly once, with each directory at its usual path."""
     sources = set(filter(None, points.values()))

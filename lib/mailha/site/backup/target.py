@@ -83,10 +83,13 @@ class TargetCheck:
             self._written.add(target)
             self._check_place(target)
 
-    def check_process(self, pid: int) -> None:
-        """Check what a running program does. A script names its target in no argument."""
+    def check_process(self, pid: int, given: Sequence[str] = ()) -> None:
+        """Check what a running program does. A script names its target in no argument.
+
+        given: the paths that the program has got, if these are not the planned ones.
+        """
         for member in [*self._members(pid), *self._pipeline]:
-            for call in self._calls_of(member):
+            for call in self._calls_of(member, given or self._paths):
                 _require_usable_copy(call, "the backup was aborted")
             for file in exposure.open_files(member):
                 if file.is_written and os.path.isabs(file.path):
@@ -104,13 +107,13 @@ class TargetCheck:
                 return list(self._machine.cgroups.processes(scope))
         return []
 
-    def _calls_of(self, pid: int) -> list[BackupCommand]:
+    def _calls_of(self, pid: int, paths: Sequence[str]) -> list[BackupCommand]:
         """Return the call that a process really is, if it has got the paths."""
         try:
             words = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
         except OSError:
             return []
-        before, found, after = words.partition("\0".join(["", *self._paths, ""]))
+        before, found, after = words.partition("\0".join(["", *paths, ""]))
         if not found:
             return []
         program, *options = before.split("\0")

@@ -30,10 +30,11 @@ def load(restore: Restore, saved: ExtractedBackup, name: str) -> str:
         command, file = as_owner(restore, saved, name, "load"), saved.dump_file(name)
         output = restore.node.script(_WITH_INPUT, file, *command, timeout=COPY_TIMEOUT)
     except CommandFailed as error:
-        raise errors.Failed(
-            f"cannot load the dump of {name} {error.reason}",
-            remedy=f"fix that; or restore with --ignore {name}, and load the dump yourself",
-        ) from None
+        remedy = f"fix that; or restore with --ignore {name}, and load the dump yourself"
+        if name in saved.facts.omitted:
+            remedy = f"fix that; or correct the dump, and restore with --ignore {name}"
+        problem = f"cannot load the dump of {name} {error.reason}"
+        raise errors.Failed(problem, remedy=remedy) from None
     return "\n".join(line for line in output.splitlines() if line.startswith("warning: "))
 
 

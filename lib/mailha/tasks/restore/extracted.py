@@ -20,7 +20,7 @@ from mailha.node import parents
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.catalog import PRODUCTS, mail_servers
-from mailha.products.dumps import kind_of, sqlite
+from mailha.products.dumps import kind_of, origin_file, raw_files, sqlite
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
@@ -36,7 +36,7 @@ from mailha.steps.state import MOVED
 from mailha.steps.users import AccountFiles
 from mailha.sync import generation
 from mailha.tasks import description
-from mailha.tasks.description import Description
+from mailha.tasks.description import Description, OmittedFiles
 
 AGAIN = "extract the whole backup again as root, into a new directory"
 
@@ -101,7 +101,26 @@ class ExtractedBackup:
         names = [unit.name for unit in self.site.units if unit.daemon]
         names += self.files.files.names(layout.DIRECTORY)
         databases = filter(kind_of, (name.rpartition(".")[0] for name in names))
-        return Description("", made, paths, points, dumps=dict.fromkeys(databases, ""))
+        facts = Description("", made, paths, points, dumps=dict.fromkeys(databases, ""))
+        for name in facts.dumps:
+            self._derive_omitted(facts, name)
+        return facts
+
+    def _derive_omitted(self, facts: Description, name: str) -> None:
+        """Note a database whose files were left out. The archive then lacks its directory too."""
+        directory = Machine().files.text(origin_file(self.dump_file(name))).rstrip("\n")
+        if directory not in facts.paths:
+            return
+        entries = self.files.files.names(directory)
+        kept = [entry for entry in entries if entry in raw_files.KEPT]
+        if kept and set(entries).isdisjoint(raw_files.ALWAYS_REPLACED):
+            owned = os.lstat(f"{self.directory}{directory}/{kept[0]}")
+            mode = stat.S_IMODE(os.lstat(self.directory + directory).st_mode)
+            if "PG_VERSION" in kept:
+                mode = 0o700  # PostgreSQL refuses a directory that others can enter
+            facts.sample[directory] = [owned.st_uid, owned.st_gid, mode]
+            facts.paths = [path for path in facts.paths if path != directory]
+            facts.omitted[name] = OmittedFiles(directory, [], 0)
 
     @property
     def title(self) -> str:
@@ -171,6 +190,12 @@ class ExtractedBackup:
         saved = self.directory + path
         return os.path.isdir(saved) and os.path.realpath(saved) == saved
 
+    def owner_of(self, path: str) -> int:
+        """Return the uid of a directory. The backup program may have got only its contents."""
+        if path in self.facts.sample and not is_within(path, self.facts.paths):
+            return self.facts.sample[path][0]
+        return os.stat(self.directory + path).st_uid
+
     def refuse(self, name: str, problem: str, remedy: str, override: str) -> None:
         """Raise errors.Failed unless --ignore has this name. override: what happens then."""
         if name not in self.ignored:
@@ -227,7 +252,9 @@ class ExtractedBackup:
             dumps.pop(name, None)
         for name, digest in dumps.items():
             file = self.dump_file(name)
-            if not os.path.exists(file):
+            if name in self.facts.omitted:
+                self._require_only_copy(name, digest)
+            elif not os.path.exists(file):
                 if digest or not self.facts.is_stopped:
                     self.refuse(name, f"the backup has no dump of {name}", other, override)
             elif description.digest(file) != digest if digest else not _is_complete(name, file):
@@ -238,7 +265,16 @@ class ExtractedBackup:
                 self.refuse(sqlite.NAME, problem, f"{AGAIN}, or {other}", override)
         if self.facts.is_stopped:
             return []
-        return [name for name in dumps if name not in self.ignored]
+        return [name for name in dumps if name not in self.ignored or name in self.facts.omitted]
+
+    def _require_only_copy(self, name: str, digest: str) -> None:
+        """Check a dump without which there is no database. --ignore accepts a corrected one."""
+        file, remedy = self.dump_file(name), f"{AGAIN}, or use another backup"
+        if not os.path.isfile(file) or not _is_complete(name, file):
+            problem = f"{file} is missing or incomplete, and the backup has no other copy of {name}"
+            raise errors.Failed(problem, remedy=remedy)
+        if digest and description.digest(file) != digest:
+            self.refuse(name, f"{file} is damaged or was changed", remedy, "load it as it is")
 
     def newer_products(self, machine: Machine) -> dict[Product, Version]:
         """Refuse software that must not open the data. Return that which will convert them."""

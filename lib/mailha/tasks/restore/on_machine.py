@@ -21,6 +21,7 @@ from mailha.products.postfix import integrity
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services import contents
 from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE
+from mailha.site.backup import layout
 from mailha.site.places import ALWAYS_MOVING, is_volume, is_within
 from mailha.steps import configuration, queue_mounts, skeleton, sudo_rules, units, users
 from mailha.steps.step import Step
@@ -75,7 +76,7 @@ class MachineRestore(Restore):
         self._choose_places(saved)
         remedy = "mount a larger disk there, or extract the backup to another disk"
         if not (self.record.earlier and self.record.earlier.sources):
-            places.require_room(self.machine, self.record, remedy)
+            places.require_room(self.machine, self.record, saved.facts, remedy)
         directories = " ".join(place.path for place in self.record.places)
         yield f"This machine becomes the mail server. It gets from {saved.title}: {directories}"
         changes = users.plan(self.node, self.node, backup=saved.directory)
@@ -125,7 +126,7 @@ class MachineRestore(Restore):
             if self.record.earlier:
                 brought = earlier.add_entries(self.record.earlier, brought)
             spared += {f"{path}/{name}" for name in self.machine.files.names(path)} - brought
-        for path in filter(saved.has, sorted({*filter(places.has_data, points), *shared})):
+        for path in filter(saved.has, sorted({*filter(layout.has_data, points), *shared})):
             target = DEFAULT_QUEUE if path in shared else path
             source, copy = os.path.realpath(target), saved.directory + path
             place = places.new_place(self.machine, target, source, spared, copy)

@@ -82,7 +82,7 @@ class PairRestore(Restore):
         """Complete a new record. Yield what the administrator must know."""
         self._require_stoppable()
         restored = [path for path in saved.facts.points if path in self._points]
-        restored = sorted(filter(places.has_data, restored))
+        restored = sorted(filter(layout.has_data, restored))
         yield from saved.require_paths(
             [path for path in saved.facts.paths if is_within(path, restored)]
         )
@@ -97,7 +97,8 @@ class PairRestore(Restore):
                 source, copy = self._points[path] or path, saved.directory + path
                 place = places.new_place(self.machine, path, source, spared, copy)
                 self.record.places.append(place)
-        places.require_room(self.machine, self.record, "enlarge the disk with 'mailha grow'")
+        remedy = "enlarge the disk with 'mailha grow'"
+        places.require_room(self.machine, self.record, saved.facts, remedy)
         yield (
             f"These directories return to {saved.title}: {' '.join(restored)}. Mail that was "
             "delivered later stays in the data that are set aside. The queue and /etc are kept. "
@@ -105,7 +106,7 @@ class PairRestore(Restore):
             "with --undo."
         )
         others = {*self._points, *saved.facts.points}.difference(restored)
-        if others := set(filter(places.has_data, others)):
+        if others := set(filter(layout.has_data, others)):
             yield (
                 "warning: these directories are not restored, because either the backup or the "
                 f"pair lacks them: {' '.join(sorted(others))}"
@@ -135,7 +136,7 @@ class PairRestore(Restore):
             if self._site.group and any(kind_of(name) is kind_of(other.name) for other in present):
                 raise errors.Failed(f"the backup is of {name}, which the pair lacks", remedy=remedy)
         if saved.has("/etc"):
-            owners = {os.stat(saved.directory + path).st_uid for path in restored}
+            owners = set(map(saved.owner_of, restored))
             uids = users.read(self.node).uids
             for name, uid in users.read(self.node, saved.directory).uids.items():
                 if uid in owners and uids.get(name, uid) != uid:

@@ -24,6 +24,7 @@ from mailha.services.data import MIN_FREE
 from mailha.site.places import is_within
 from mailha.steps.step import Step
 from mailha.sync import generation, safe_paths, selection
+from mailha.tasks.description import Description
 from mailha.tasks.restore import counters, databases, directories, queues
 from mailha.tasks.restore.directories import opened
 from mailha.tasks.restore.extracted import BEFORE, OF_DISK, UNDONE, WORK, ExtractedBackup, own_files
@@ -50,17 +51,16 @@ def new_place(
     return DataPlace(path, path, disk, source, below, has_database and source == disk)
 
 
-def has_data(point: str) -> bool:
-    """Return False for the mount point of a disk that only holds the sources of bind mounts."""
-    return not point.startswith("/var/lib/mailha")
-
-
-def require_room(machine: Machine, record: RestoreRecord, remedy: str) -> None:
+def require_room(machine: Machine, record: RestoreRecord, facts: Description, remedy: str) -> None:
     """Raise errors.Failed unless each disk can hold the backup next to its present data."""
     for disk in sorted({place.disk for place in record.places}):
-        saved = [record.directory + place.saved for place in record.places if place.disk == disk]
+        paths = [place.saved for place in record.places if place.disk == disk]
+        saved = [record.directory + path for path in paths]
         command = ["du", "-scB1", f"--exclude={BEFORE}*", f"--exclude={UNDONE}*", "--", *saved]
         needed = int(local(machine).run(command, timeout=COPY_TIMEOUT).split()[-2])
+        for omitted in facts.omitted.values():  # the dump brings these files back
+            if is_within(omitted.directory, paths):
+                needed += omitted.size
         needed += needed // 20 + MIN_FREE
         [usage] = space.measure(machine, [disk], COPY_TIMEOUT)
         if usage.free < needed:
@@ -212,7 +212,11 @@ def exchange_steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
         restore.step(SET_ASIDE, f"move the present data to {asides(record)}", set_aside),
         restore.step("move-in", "put the copy in their place", lambda: _move_in(restore, saved)),
     ]
+    restored = [place.saved for place in record.places]
     for name in record.dumps:
+        omitted = saved.facts.omitted.get(name)
+        if omitted and name in saved.ignored and not is_within(omitted.directory, restored):
+            continue  # the present database stays
         load = functools.partial(databases.load, restore, saved, name)
         steps.append(restore.step(f"load {name}", f"load the dump of {name}", load))
     return [*steps, *counters.steps(restore, saved)]

@@ -10,6 +10,7 @@ from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 from mailha.common import errors
 from mailha.node.commands import ChildResult, describe_exit
 from mailha.products.dumps.sqlite import SIDE_FILES
+from mailha.site.places import is_within
 from mailha.sync.selection import ancestors
 
 ANY_FILE = "+! */"
@@ -73,13 +74,15 @@ def output_of(result: ChildResult) -> bytes:
     return result.stdout
 
 
-def parse(output: bytes) -> Changes:
-    """Return the result of search()."""
+def parse(output: bytes, skipped: Collection[str] = ()) -> Changes:
+    """Return the result of search(), without what is at or below the skipped paths."""
     directories = set()
     places: dict[str, list[str]] = {}
     sizes = {}
     for entry in os.fsdecode(output).split("\0")[:-1]:
         kind, inode, modified, size, path = entry.split(" ", 4)
+        if is_within(path, skipped):
+            continue
         if kind == "f":
             sizes[path] = int(size)
         if kind == "d":
@@ -106,6 +109,16 @@ def only_below(paths: Iterable[str]) -> list[str]:
 def only_file(path: str) -> str:
     """Return the rule that adds a file to only_below(), without the other files next to it."""
     return f"+ {_pattern(path)}"
+
+
+def without_contents(directories: Iterable[str]) -> list[str]:
+    """Return the rules with which rsync neither sends nor deletes anything in some directories."""
+    return [f"- {_pattern(directory)}/*" for directory in directories]
+
+
+def hiding(paths: Iterable[str]) -> list[str]:
+    """Return the rules with which rsync treats some paths as absent, so --delete deletes them."""
+    return [f"H {_pattern(path)}" for path in paths]
 
 
 def deleting_side_files(directories: Iterable[str] = ()) -> list[str]:

@@ -6,10 +6,11 @@ from __future__ import annotations
 import contextlib
 import fnmatch
 import os
-from typing import Iterator, NamedTuple
+from typing import Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node import space
+from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.pair import keys
 from mailha.pair.calls import remote
@@ -21,11 +22,15 @@ from mailha.site.docker import engine
 from mailha.site.spare import SpareContact, SpareSettings, SpareState
 from mailha.status.gather import View
 from mailha.steps import configuration, corosync, packages, units
-from mailha.tasks import preflight
+from mailha.tasks import omitting, preflight
 from mailha.tasks.spare import copies, receiving, sending, serving
 
 ROOM_FACTOR = 3
 """The spare has the data three times: in the mirror, in the finished copies, and restored."""
+
+DUMP_FACTOR = 8
+"""A database is there once, restored. But no two copies share its dump: the spare may have six
+finished copies, the mirror, and the dump that is arriving."""
 
 
 def require_suitable_pair(machine: Machine) -> Contents:
@@ -62,7 +67,9 @@ def describe(machine: Machine, view: View, host: Node, interval: int) -> Iterato
     disk = os.path.dirname(sending.keys_directory(machine, view))
     [usage] = space.measure(machine, [disk], TIMEOUT)
     system = packages.list_software(machine, [])["system"]
-    host.call(require_fresh, addresses=site.floating, system=system, used=usage.used)
+    sizes = {"used": usage.used, "databases": _size_of_databases(machine, view, site)}
+    if warning := host.call(require_fresh, addresses=site.floating, system=system, **sizes):
+        yield warning
     yield f"It accepts a key that can only send copies to {copies.DIRECTORY}."
     yield f"The active node sends a copy now, and then every {interval} min."
     yield (
@@ -75,9 +82,27 @@ def describe(machine: Machine, view: View, host: Node, interval: int) -> Iterato
     )
 
 
+def _size_of_databases(machine: Machine, view: View, site: Contents) -> int:
+    """Return the bytes in the data directories of MariaDB and PostgreSQL."""
+    resources = layout.resources(view.situation.cib, view.service.server)
+    databases = layout.databases(machine, resources.members, site)
+    points = layout.mount_points(machine, resources.disks, site)
+    directories = omitting.data_directories(machine, databases, points).values()
+
+    def run(command: Sequence[str], environment: Mapping[str, str]) -> ChildResult:
+        return machine.children.run(command, timeout=TIMEOUT, accept=range(256))
+
+    return omitting.size_of([machine.root + path for path in directories], run)
+
+
 @remote("spare.require_fresh")
-def require_fresh(machine: Machine, addresses: list[str], system: str, used: int) -> None:
-    """Raise errors.Failed unless this machine can be the spare. used: the size of the data."""
+def require_fresh(
+    machine: Machine, addresses: list[str], system: str, used: int, databases: int = 0
+) -> str:
+    """Raise errors.Failed unless this machine can be the spare. Return a warning, or "".
+
+    used: the size of all data. databases: the part of it that arrives as dumps.
+    """
     node, pair, again = local(machine), receiving.read_pair(machine), "use a fresh machine"
     if preflight.has_mail_server(machine):
         raise errors.Failed("this machine already has a mail server", remedy=again)
@@ -95,19 +120,32 @@ def require_fresh(machine: Machine, addresses: list[str], system: str, used: int
             remedy="install the same release of the distribution",
         )
     if pair:
-        return
+        return ""
     if set(machine.files.names(copies.DIRECTORY)) - {"lost+found"}:
         raise errors.Failed(f"{copies.DIRECTORY} is not empty", remedy="move its contents away")
+    return _check_room(machine, used - databases, databases)
+
+
+def _check_room(machine: Machine, files: int, databases: int) -> str:
+    """Raise errors.Failed, or return a warning. The size of a dump is unknown before it is made."""
     # With a disk of their own for the copies, the restore checks the room for the third part.
-    has_disk = node.exists(copies.DIRECTORY)
+    has_disk = local(machine).exists(copies.DIRECTORY)
     directory = copies.DIRECTORY if has_disk else os.path.dirname(copies.DIRECTORY)
     [usage] = space.measure(machine, [directory], TIMEOUT)
-    if usage.free < (needed := (ROOM_FACTOR - has_disk) * used):
+    needed = (ROOM_FACTOR - 1) * files if has_disk else ROOM_FACTOR * files + databases
+    shortage = f"{directory} has {space.format_size(usage.free)} free, but the spare needs"
+    if usage.free < needed:
         raise errors.Failed(
-            f"{directory} has {space.format_size(usage.free)} free, but the spare needs "
-            f"{space.format_size(needed)} there",
+            f"{shortage} {space.format_size(needed)} there",
             remedy=f"mount a larger disk at {copies.DIRECTORY}",
         )
+    with_dumps = needed + DUMP_FACTOR * databases
+    if usage.free < with_dumps:
+        return (
+            f"warning: {shortage} {space.format_size(with_dumps)} there within three days, if the "
+            "dumps are as large as the databases."
+        )
+    return ""
 
 
 def require_own_copies(machine: Machine, view: View, host: Node) -> None:

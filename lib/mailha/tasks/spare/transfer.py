@@ -11,6 +11,8 @@
 4. The last passes only add files. An index says that a message has left only if that happened
    before them, so they find its file. They are repeated while a file keeps moving.
 
+The data directory of MariaDB or PostgreSQL waits until after the dumps, which replace most of it.
+
 The description lists the directories that have changed, and the restore repairs their folders.
 """
 
@@ -28,10 +30,11 @@ from mailha.node.machine import Machine
 from mailha.pair.copying import FILES_VANISHED
 from mailha.site.backup import layout
 from mailha.site.backup.layout import DatabaseDump
+from mailha.site.places import is_within
 from mailha.site.spare import RUN_DIRECTORY
 from mailha.status.gather import View
 from mailha.steps.runner import Reporter
-from mailha.tasks import description, saving
+from mailha.tasks import description, omitting, saving
 from mailha.tasks.description import Description
 from mailha.tasks.spare import changes, copies, receiving
 from mailha.tasks.spare.changes import Changes
@@ -92,17 +95,23 @@ class SpareCopy(saving.Backup):
                 self._paths.append(path)
         plan.described.paths = [*self._paths, layout.DIRECTORY]
         self._changed: set[str] = set()
+        self._database_rules: list[str] = []
 
     def transfer(self) -> Description:
         """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt."""
         described = self._description
         with self.running():
             since, before = self._now(), description.take_sample(self._machine, described)
-            self._rsync(["--relative", "--delete", "--", *self._paths])
+            waiting = self._data_directories()
+            self._database_rules = changes.without_contents(waiting.values())
+            self._rsync(["--relative", "--delete", "--", *self._paths], self._database_rules)
             self._describe_machine()
             if self._plan.databases:
                 since = self._send_changes(since)
                 self.dump_databases(only_needed_must_succeed=True)
+                described.omitted = self._find_omitted(waiting)
+                self._database_rules = changes.hiding(described.omitted_paths)
+                self._send_below(set(waiting.values()), "--delete", [])
             since = self._send_changes(since)
             if directories := self._search(since).directories:
                 unsettled = self._send_snapshot(directories, since)
@@ -110,14 +119,18 @@ class SpareCopy(saving.Backup):
             described.changed = sorted(self._changed)
             # The spare may lack a directory that has come or gone meanwhile.
             after = description.take_sample(self._machine, described)
-            described.sample = {
-                path: after[path] for path in after if before.get(path) == after[path]
-            }
+            for path, owner in after.items():
+                if before.get(path) == owner and not is_within(path, described.omitted_paths):
+                    described.sample[path] = owner
             description.write(self._machine, described, DUMPS)
             self._rsync(["--delete", "--", f"{DUMPS}/"], target=layout.DIRECTORY)
         for path in described.unsettled:
             self._say(f"warning: {errors.printable(path)} kept changing during the copy")
         return described
+
+    def _data_directories(self) -> dict[str, str]:
+        points = self._description.points
+        return omitting.data_directories(self._machine, self._plan.databases, points)
 
     def _describe_machine(self) -> None:
         """Add the packages and the firewalls. That takes seconds, so the result is kept."""
@@ -142,7 +155,7 @@ class SpareCopy(saving.Backup):
 
     def _search(self, since: float) -> Changes:
         result = self.capture(changes.search(self._paths, since), ENVIRONMENT)
-        found = changes.parse(changes.output_of(result))
+        found = changes.parse(changes.output_of(result), self._description.omitted_paths)
         self._changed |= found.directories
         return found
 
@@ -199,7 +212,7 @@ class SpareCopy(saving.Backup):
         if not paths:
             return set()
         options = ["--relative", option, changes.LISTING, "--", *self._paths]
-        output = self._rsync(options, [*rules, *changes.only_below(paths)])
+        output = self._rsync(options, [*self._database_rules, *rules, *changes.only_below(paths)])
         changed, created = changes.written_directories(output)
         self._changed |= changed | created
         return created
