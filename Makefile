@@ -38,14 +38,14 @@ agents := $(notdir $(wildcard agents/*))
 programs := $(wildcard fence/* bin/*)
 units := $(wildcard units/*.service units/*.timer units/*.d/*.conf)
 modules := $(shell cd lib && find mailha -name '*.py' -o -name '*.sh' -o -name '*.xml' \
-    -o -name py.typed | sort)
+    -o -name '*.json' -o -name py.typed | sort)
 documents := $(shell find examples docs -type f | sort)
 pages := $(patsubst man/%.in,%,$(wildcard man/*.8.in))
 
 # The modules that "mailha prove" and "mailha why" need, for the package pacemaker-prove.
 PROVEDIR = $(PREFIX)/share/pacemaker-prove
 proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/console mailha/cli/__init__.py \
-    mailha/cli/main.py mailha/cli/commands.py mailha/tasks/__init__.py \
+    mailha/cli/main.py mailha/cli/commands.py mailha/cli/outlines.py mailha/tasks/__init__.py \
     mailha/cli/prove.py mailha/cli/why.py mailha/agent \
     mailha/cluster mailha/node mailha/prove mailha/why mailha/fencing/__init__.py \
     mailha/fencing/deadline.py mailha/fencing/failures.py mailha/fencing/secrets.py \
@@ -160,4 +160,6 @@ metadata:
 	    agents/$$agent meta-data > lib/mailha/metadata/$$agent.xml || exit 1; done
 	for agent in $(notdir $(wildcard fence/*)); do \
 	    fence/$$agent -o metadata > lib/mailha/metadata/$$agent.xml || exit 1; done
+	cd lib && $(PYTHON) -c 'from mailha.cli import main; print(main.render_outlines())' \
+	    > mailha/metadata/commands.json
 	$(PYTHON) -I man/generate --docs docs

@@ -47,7 +47,7 @@ def _candidates(machine: Machine, previous_words: Sequence[str], prefix: str) ->
     """
     if "--" in previous_words:
         return []
-    parser, _ = main.parser(previous_words)
+    parser, _ = main.parser(previous_words, is_outline=True)
     is_help = previous_words[:1] == ["help"]
     option_awaiting_value, position = None, 0
     for word in previous_words[is_help:]:
