@@ -24,7 +24,7 @@ resource-agents-mailha, which needs mailha-common
     + tasks/__init__.py tasks/*/__init__.py tasks/accept_version/*
     + cli/__init__.py cli/main.py cli/commands.py cli/complete.py cli/boot_delay.py cli/guards.py
     + cli/flush_queue.py cli/here.py cli/mailboxes.py cli/removal.py cli/storage.py cli/sync*
-    + cli/outlines.py
+    + cli/outlines.py console/activity.py
 
 mailha, which needs mailha-common, fence-agents-mailha, resource-agents-mailha
     prove       the simulation of faults, for every Pacemaker cluster

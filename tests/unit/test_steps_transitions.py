@@ -3,14 +3,14 @@
 
 from __future__ import annotations
 
-import queue
 import types
 
 import pytest
 from scripted_node import ScriptedNode
 
 from mailha.common import errors
-from mailha.steps import progress, transitions
+from mailha.console import activity
+from mailha.steps import transitions
 
 PENDING_MONITOR = """<lrm_rsc_op id="sync_monitor_30000" operation="monitor" interval="30000"
 transition-key="31:7:0:a" call-id="-1" rc-code="193" op-status="-1" last-rc-change="100"/>"""
@@ -69,14 +69,10 @@ PENDING_STOP = PENDING_MONITOR.replace('"monitor" interval="30000"', '"stop" int
 @pytest.mark.parametrize("snapshot, text", [
     (history(PENDING_STOP) + start("imapd"), "stopping sync on bob, 40 s"),
     (FENCING + start("imapd"), "fencing bob"),
-    (history(PENDING_MONITOR) + start("imapd"), "in progress")])
-def test_progress_names_the_pending_action(seconds_waited, monkeypatch, snapshot, text):
-    monkeypatch.setattr(progress, "SHORTEST_PAUSE", 0.001)
-    monkeypatch.setattr(progress, "LONGEST_PAUSE", 0.001)
-    lines = queue.Queue()
-    with progress.reported(lines.put, lambda: ""):
+    (history(PENDING_MONITOR) + start("imapd"), "")])
+def test_activity_line_names_the_pending_action(seconds_waited, snapshot, text):
+    notes = [""]
+    with activity.doing("switch over"), activity.passed_to(notes.append):
         with pytest.raises(errors.Failed):
             seconds_waited(snapshot)
-        for _ in range(lines.qsize() + 1):      # these may be older than the first snapshot
-            lines.get(timeout=60)
-        assert lines.get(timeout=60).endswith(f"] {text}")
+    assert notes[-1] == text

@@ -80,6 +80,12 @@ def module_name(command: str) -> str:
     return f"mailha.tasks.{name}.command" if command in TASKS else f"mailha.cli.{name}"
 
 
+def purpose_of(command: str) -> str:
+    """Return what a subcommand does, in the words of --help."""
+    purposes = [group[command] for group in GROUPS.values() if command in group]
+    return purposes[-1]     # the first line of spare describes only one of its options
+
+
 def is_installed(command: str) -> bool:
     """Return False for a command of the package mailha, on a node that has only the agents."""
     return importlib.util.find_spec(module_name(command)) is not None

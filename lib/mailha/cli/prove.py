@@ -12,7 +12,8 @@ from mailha.agent.values import Invalid
 from mailha.cluster.quorum import Quorum
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
-from mailha.console.terminal import NegativeAnswer, Progress, Terminal
+from mailha.console import activity
+from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
 from mailha.prove import accepted, faults, junit, proof, reading, report, verdict
 from mailha.prove.proof import Proof, ProofFinding
@@ -117,7 +118,7 @@ def _prove(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
     baseline = reading.read(machine.children, options.baseline).cib if options.baseline else None
     result = proof.prove(draft.cib, quorum, double=options.double,
                          bmc_power=options.bmc_power or "", limit=options.limit,
-                         progress=Progress(), accepted=ignored, baseline=baseline,
+                         progress=activity.note, accepted=ignored, baseline=baseline,
                          absent_nodes=True)
     result.assumed += draft.notes
     return result
@@ -130,7 +131,7 @@ def _trace(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
     except ValueError as error:
         raise Invalid(f"--trace: {error}") from None
     draft, quorum = _read(machine, terminal, options)
-    for story, steps in proof.trace(draft.cib, quorum, traced, Progress()):
+    for story, steps in proof.trace(draft.cib, quorum, traced, activity.note):
         terminal.line(story)
         for step in steps:
             terminal.line(f"    {step}")

@@ -11,7 +11,8 @@ import time
 
 from mailha.agent.values import Invalid
 from mailha.common import errors
-from mailha.console.terminal import Progress, Terminal
+from mailha.console import activity
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.why import analysis, bmc, incident_text, record
 from mailha.why.analysis import IncidentReport
@@ -70,11 +71,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         terminal.line(record.collect(machine).to_json())
         return 0
     since = _parse_since(options.since) if options.since else 0.0 if options.all else None
-    progress = Progress()
     report = analysis.analyze(
         machine, options.directories, since, terminal.warn,
-        # The string is empty once all inputs are done, which erases the progress line.
-        lambda done, total: progress(f"{done} of {total} inputs" * (done < total)))
+        lambda done, total: activity.note(f"{done} of {total} inputs" if done < total else ""))
     events: list[BmcEvent] | None = None
     if options.bmc:
         try:

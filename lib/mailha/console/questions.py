@@ -13,6 +13,7 @@ import sys
 from typing import Callable, Iterable, NamedTuple, Sequence, TypeVar
 
 from mailha.common import errors, text_files
+from mailha.console import activity
 from mailha.console.terminal import WIDTH, escape, wrap
 from mailha.node.machine import Machine
 from mailha.pair.node import NodeUnreachable
@@ -135,7 +136,7 @@ class Questions:
             word = words[number] if number < len(words) else ""
             problem = word and _validate(part.check, word)
             if problem:
-                print(escape(f"  {word}: {problem}"), flush=True)
+                _explain(f"{word}: {problem}")
             if problem or not word:
                 word = self.ask_once(part.text, defaults[number], part.check)
             answers.append(self.remember(part.name, word))
@@ -153,7 +154,7 @@ class Questions:
             problem = _validate(check, answer) if answer else "an answer is required"
             if not problem:
                 return answer
-            print(escape(f"  {problem}"), flush=True)
+            _explain(problem)
 
     def known(self, name: str) -> str:
         """Return the answer from an earlier run, "" if there is none."""
@@ -208,7 +209,7 @@ class Questions:
                 self.forget(*names_to_forget)
                 if self._file_answers is not None:
                     raise
-                print(escape(f"  {error}"), flush=True)
+                _explain(str(error))
 
     def agree(self, name: str, text: str, given: str = "yes") -> bool:
         """Ask a yes/no question, and return True for yes. The answer is not remembered.
@@ -372,14 +373,21 @@ def _read_remembered(machine: Machine) -> str:
         return ""
 
 
+def _explain(problem: str) -> None:
+    """Say why a question is asked again."""
+    with activity.hidden():
+        print(escape(f"  {problem}"), flush=True)
+
+
 def read(prompt: str, remedy: str) -> str:
     """Print a prompt, and return the typed line without surrounding spaces.
 
     remedy: the remedy for the EndOfInput error that is raised at end of file.
     """
     lines = wrap(escape(f"? {prompt}"), indent="  ", width=WIDTH - 1)
-    print("\n".join(lines), end=" ", flush=True)
-    line = sys.stdin.readline()
+    with activity.hidden():
+        print("\n".join(lines), end=" ", flush=True)
+        line = sys.stdin.readline()
     if not line:
         raise EndOfInput(remedy)
     return line.strip()
@@ -391,12 +399,13 @@ def ask_yes_no(prompt: str, remedy: str) -> bool:
         answer = read(f"{prompt} [y/n]: ", remedy).lower()
         if answer in YES + NO:
             return answer in YES
-        print("  answer y or n", flush=True)
+        _explain("answer y or n")
 
 
 def read_secret(prompt: str, remedy: str) -> str:
     """Like read(), but do not echo the input."""
     try:
-        return getpass.getpass(prompt)
+        with activity.hidden():
+            return getpass.getpass(prompt)
     except EOFError:
         raise EndOfInput(remedy) from None

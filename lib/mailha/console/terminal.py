@@ -12,17 +12,13 @@ import os
 import re
 import sys
 import textwrap
-import time
 from typing import Sequence, TextIO
 
 from mailha.common import errors
-from mailha.console import journal
+from mailha.console import activity, journal
 
 WIDTH = 79
 """The width of wrapped text. It is not 80, because some terminals wrap at the last column."""
-
-PROGRESS_DELAY = 1.0
-"""The delay before a command starts to show its progress, in seconds."""
 
 
 def wrap(text: str, *, first: str = "", indent: str = "", width: int = WIDTH) -> list[str]:
@@ -38,21 +34,6 @@ def wrap(text: str, *, first: str = "", indent: str = "", width: int = WIDTH) ->
 def escape(text: str) -> str:
     """Escape all control characters but newline and tab. Users and strangers choose many names."""
     return re.sub(r"[^\n\t]+", lambda match: errors.printable(match[0]), text)
-
-
-class Progress:
-    """A progress line on stderr. It appears only on a terminal, and only for a slow command."""
-
-    def __init__(self) -> None:
-        self._since = time.monotonic()
-
-    def __call__(self, text: str) -> None:
-        seconds = time.monotonic() - self._since
-        if sys.stderr is None or not sys.stderr.isatty() or seconds < PROGRESS_DELAY:
-            return
-        # \r and ESC[K overwrite the line. An empty string erases it.
-        sys.stderr.write(f"\r\x1b[K{escape(text)} ({seconds:.0f} s)" if text else "\r\x1b[K")
-        sys.stderr.flush()
 
 
 class Terminal:
@@ -187,11 +168,12 @@ def _write(stream: TextIO | None, text: str) -> str:
     if stream is None:
         return ""
     try:
-        try:
-            stream.write(text)
-        except UnicodeEncodeError:
-            stream.write(text.encode("ascii", "backslashreplace").decode("ascii"))
-        stream.flush()
+        with activity.hidden():
+            try:
+                stream.write(text)
+            except UnicodeEncodeError:
+                stream.write(text.encode("ascii", "backslashreplace").decode("ascii"))
+            stream.flush()
     except OSError as error:
         # Discard the unwritten output, or every later flush would try to write it again.
         _discard(stream)

@@ -1,37 +1,31 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Report the progress of long work.
 
-The reports are whole lines, so they are the same at a terminal, in a pipe and in a unit's log.
+The reports are whole lines, so they also suit a pipe and a unit's log. At a terminal, the activity
+line takes the place of a report that has nothing to say.
 """
 
 from __future__ import annotations
 
 import contextlib
-import contextvars
 import re
 import threading
 import time
 from typing import Callable, Iterator
 
 from mailha.common import errors
+from mailha.console import activity
 from mailha.pair.node import Node
 
 SHORTEST_PAUSE, LONGEST_PAUSE = 10.0, 60.0
 """Seconds between two reports. Within these limits, the pause is a tenth of the time so far."""
 
-
-class _Note:
-    """What the work inside a block has last said about itself."""
-
-    text = ""
+_NOTHING_KNOWN = "in progress"
 
 
-_note: contextvars.ContextVar[_Note] = contextvars.ContextVar("note")
-
-
-def note(text: str) -> None:
-    """Say what the current work waits for. Its reports show that, if they know nothing else."""
-    _note.get(_Note()).text = text
+def is_needless(line: str) -> bool:
+    """Return True for a report that says less than the activity line."""
+    return activity.is_shown() and line.endswith(f"] {_NOTHING_KNOWN}")
 
 
 @contextlib.contextmanager
@@ -42,7 +36,6 @@ def reported(report: Callable[[str], None], describe: Callable[[], str]) -> Iter
         The block never waits for it, and its errors.MailhaError is ignored.
     """
     begin, ended, printing = time.monotonic(), threading.Event(), threading.Lock()
-    last_note = _Note()
 
     def keep_reporting() -> None:
         pause = SHORTEST_PAUSE
@@ -50,19 +43,17 @@ def reported(report: Callable[[str], None], describe: Callable[[], str]) -> Iter
             text = ""
             with contextlib.suppress(errors.MailhaError):
                 text = describe()
-            text = text or last_note.text or "in progress"
             seconds = time.monotonic() - begin
+            line = f"  [{seconds // 60:.0f}:{int(seconds % 60):02}] {text or _NOTHING_KNOWN}"
             with printing:
-                if not ended.is_set():
-                    report(f"  [{seconds // 60:.0f}:{int(seconds % 60):02}] {text}")
+                if not ended.is_set() and not is_needless(line):
+                    report(line)
             pause = min(max(seconds / 10, SHORTEST_PAUSE), LONGEST_PAUSE)
 
     threading.Thread(target=keep_reporting, daemon=True).start()
-    outer_note = _note.set(last_note)
     try:
         yield
     finally:
-        _note.reset(outer_note)
         with printing:
             ended.set()
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 from typing import Callable, Iterable, Sequence
 
+from mailha.console import activity
 from mailha.pair.node import CommandFailed
 from mailha.steps import progress
 from mailha.steps.interruptions import Uninterrupted
@@ -22,6 +23,7 @@ def run(steps: Iterable[Step], report: Reporter) -> None:
             with contextlib.ExitStack() as stack:
                 if not step.interruptible:
                     stack.enter_context(Uninterrupted())
+                stack.enter_context(activity.doing(step.title))
                 stack.enter_context(progress.reported(report, step.progress))
                 remark = step.apply()
             for line in (remark or "").splitlines():

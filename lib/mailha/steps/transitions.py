@@ -16,10 +16,10 @@ from xml.etree.ElementTree import Element
 from mailha.cluster import status
 from mailha.cluster.probes import PENDING
 from mailha.common import errors
+from mailha.console import activity
 from mailha.pair.node import Node
 from mailha.prove import scheduler
 from mailha.prove.scheduler import FENCE_OPERATION
-from mailha.steps import progress
 
 SERVING_TIMEOUT = 900.0
 """Seconds to wait for the cluster to start the site. Databases may need to recover first."""
@@ -88,7 +88,7 @@ def _wait(
             action for action in everything if is_awaited(action) or action.resource in companions
         ]
         required = [action for action in actions if is_awaited(action) and not action.is_recurring]
-        progress.note(describe(everything, time.time()) if actions else "")
+        activity.note(describe(everything, time.time()) if actions else "")
         now = time.monotonic()
         if not lost:
             last_without_fencing = now
@@ -107,6 +107,7 @@ def _wait(
         if required:
             last_busy = now
         elif not actions or now - last_busy > COMPANION_TIMEOUT:
+            activity.note("")
             return
 
 

@@ -8,6 +8,7 @@ from typing import Collection
 from mailha.check import safety
 from mailha.cluster import resuming
 from mailha.common import errors
+from mailha.console import activity
 from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness, rules_out_takeover
@@ -124,7 +125,8 @@ def objection(
             f"{target} is out of service, {consequence}", remedy=f"mailha maintenance off {target}"
         )
     ignored = {*ignored, *watch_settings.read(machine)[0].ignored}
-    ready = readiness(safety.run_checks(machine, [], login=True).findings, target)
+    with activity.doing(f"checking that {target} can run the mail services"):
+        ready = readiness(safety.run_checks(machine, [], login=True).findings, target)
     for finding in ready.maintenance if target == view.active else ready.switchover:
         is_sync = finding.kind in (catalog.SYNC_DEGRADED, catalog.SYNC_OVERWRITTEN)
         name = CONFIG_SYNC if is_sync else finding.check

@@ -29,6 +29,7 @@ from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 from mailha.cluster import cib, constraints, pacemaker
 from mailha.cluster.pacemaker import Status
 from mailha.common import errors
+from mailha.console import activity
 from mailha.node import mounts
 from mailha.node.commands import ChildResult
 from mailha.node.libc import memory_file
@@ -183,7 +184,8 @@ class Backup:
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
             with self._noting_reader():
                 argv = [*command, *self.paths]
-                return self._run_in_scope(argv, observe, umask=programs.UMASK, stdout=stdout)
+                with activity.hidden():  # the program has the terminal
+                    return self._run_in_scope(argv, observe, umask=programs.UMASK, stdout=stdout)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:

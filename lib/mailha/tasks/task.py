@@ -16,7 +16,7 @@ import os
 from typing import Callable, Collection, Iterable, Iterator, NamedTuple, Sequence
 
 from mailha.common import errors
-from mailha.console import questions, status_screen
+from mailha.console import activity, questions, status_screen
 from mailha.console.terminal import Terminal
 from mailha.flow import probe  # noqa: F401  (load it before an update replaces the library)
 from mailha.flow.result import UNKNOWN
@@ -175,7 +175,8 @@ def show_final_status(machine: Machine, terminal: Terminal, *, is_probed: bool =
     """
     report = remote.fetch(machine) if is_probed else None
     if report is None or UNKNOWN in (report.state, report.flow.state):
-        report = remote.wait_for_mail_flow(machine)
+        with activity.doing("waiting until mail flows"):
+            report = remote.wait_for_mail_flow(machine)
     terminal.say()
     status_screen.show(terminal, report)
     if report.is_mail_down:

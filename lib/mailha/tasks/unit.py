@@ -20,14 +20,14 @@ from mailha.agent import internal_error
 from mailha.cluster import pacemaker
 from mailha.cluster.pacemaker import TASK
 from mailha.common import errors
-from mailha.console import journal
+from mailha.console import activity, journal
 from mailha.node import documents
 from mailha.node.files import lock_holder
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.site import monitor_pause
-from mailha.steps import runner
+from mailha.steps import progress, runner
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
 
@@ -35,6 +35,9 @@ UNIT = "mailha-task.service"
 
 DIRECTORY = "/run/mailha/task"
 LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
+
+NOTE = f"{DIRECTORY}/note"
+"""What the unit waits for, for the activity line of the command that follows it."""
 
 LOCK = f"{DIRECTORY}/lock/start"
 """Held until the unit has started. Only root can enter its directory: a reader can lock a file."""
@@ -208,6 +211,7 @@ def _announce(machine: Machine, name: str) -> None:
 def _start(machine: Machine, record: TaskRecord, command: Sequence[str]) -> None:
     documents.write(machine, RECORD, record)
     machine.files.write_atomic(LOG, b"", 0o600)
+    machine.files.remove(NOTE)
     machine.children.run(
         [
             "systemd-run",
@@ -243,7 +247,8 @@ def run_steps(
     try:
         _announce(machine, "".join(record.arguments[:1]))
         with _any_end_as_error() if recover else contextlib.nullcontext():
-            runner.run(steps(), say)
+            with activity.passed_to(lambda text: _write_note(machine, text)):
+                runner.run(steps(), say)
         record.is_done = True
     except HandedOver as error:
         record.error, record.is_handed_over = str(error), True
@@ -254,6 +259,11 @@ def run_steps(
     else:
         journal.log(f"{command}: {record.error}", "INFO" if record.is_handed_over else "ERROR")
     documents.write(machine, RECORD, record)
+
+
+def _write_note(machine: Machine, text: str) -> None:
+    with contextlib.suppress(errors.Failed):  # a full /run must not end the task
+        machine.files.write_atomic(NOTE, os.fsencode(text), 0o600)
 
 
 @contextlib.contextmanager
@@ -313,8 +323,10 @@ def follow(machine: Machine, show: Reporter, started: TaskRecord | None = None) 
                 remedy=f"'journalctl -t {journal.TAG}' shows it",
             )
         for line in lines[lines_shown:]:
-            show(line)
+            if not progress.is_needless(line):
+                show(line)
         lines_shown = len(lines)
+        activity.note(machine.files.edited_text(NOTE) if is_running else "")
         if not is_running:
             break
         machine.clock.sleep(POLL)
