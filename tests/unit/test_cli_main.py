@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 
 import mailha
 from mailha.cli.commands import COMMANDS, GROUPS, module_name
-from mailha.cli.main import parser, perform
+from mailha.cli.main import main, parser, perform
 from mailha.console.terminal import Terminal
 from mailha.tasks.accept_version import command as accept_version
 
@@ -289,3 +289,19 @@ def test_misspelt_word_gets_did_you_mean(line: str, meant: str) -> None:
     result = call(node(), *line.split())
     assert result.code == 2
     assert f"did you mean '{meant}'?" in result.err if meant else "did you" not in result.err
+
+
+@pytest.mark.parametrize("request_line, argv", [
+    ("mailha check --facts", ["check", "--facts"]),
+    ("mailha check --facts --with /etc/shadow", ["sync", "receive"]),
+    ("mailha switchover --yes", ["sync", "receive"])])
+def test_peer_gets_only_an_allowed_command(monkeypatch, request_line: str, argv: List[str]) -> None:
+    def perform_instead(given: List[str], *_: object) -> None:
+        raise SystemExit(list(given))
+
+    monkeypatch.setenv("SSH_ORIGINAL_COMMAND", request_line)
+    monkeypatch.setattr("mailha.cli.main.perform", perform_instead)
+    monkeypatch.setattr("gc.set_threshold", lambda *_: None)
+    with pytest.raises(SystemExit) as end:
+        main(["sync", "receive"])
+    assert end.value.code == argv

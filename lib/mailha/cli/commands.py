@@ -83,7 +83,7 @@ def module_name(command: str) -> str:
 def purpose_of(command: str) -> str:
     """Return what a subcommand does, in the words of --help."""
     purposes = [group[command] for group in GROUPS.values() if command in group]
-    return purposes[-1]     # the first line of spare describes only one of its options
+    return purposes[-1]  # the first line of spare describes only one of its options
 
 
 def is_installed(command: str) -> bool:

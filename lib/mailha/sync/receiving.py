@@ -28,7 +28,7 @@ from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync import (accounts, catching_up, freshness, needed, outdated, pause, protocol,
-                         settled, snapshots, ssh, standby)
+                         settled, snapshots, standby)
 from mailha.sync.comparing import AGREED, NEWER, NEWER_REASON, TreeComparison, other_senders
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import ACCOUNTS, Hooks, run_pending
@@ -55,15 +55,6 @@ OPTIONS = re.compile(r"-[ldWogtpAXR]+(e[0-9]*\.[0-9]*[a-zA-Z]*)?|--timeout=\d+|-
 
 Other options could make the server read its arguments from stdin (-s) or follow links (-L, -k, -K).
 """
-
-
-def main(machine: Machine) -> None:
-    """Serve a peer's SSH command: a replication request, or another allowed command."""
-    command = os.environ.get("SSH_ORIGINAL_COMMAND", "")
-    if command in ssh.ALLOWED_COMMANDS:
-        program = sys.argv[0]
-        os.execv(program, [program, *command.split()[1:]])
-    serve(machine, command)
 
 
 def serve(machine: Machine, command: str) -> None:
