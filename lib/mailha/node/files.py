@@ -27,6 +27,8 @@ _REMEDIES = {errno.ENOSPC: "free space on that file system",
              errno.ELOOP: "check where the link leads, and replace it with its target",
              errno.ENOENT: "create its directory"}
 
+_SMALL_FILE = 64 << 10
+
 _FLOCK = struct.Struct("hhqqi")     # struct flock with 64-bit offsets
 _WRITE_LOCK = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 _NO_LOCKS = (errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP)
@@ -54,7 +56,10 @@ class Files:
             if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
                 # Reject a FIFO. It would look empty here, but other programs would block on it.
                 raise OSError(errno.EINVAL, "it is a FIFO, not a regular file", path)
-            data = file.read(limit + 1)
+            # read() allocates all that it is asked for, which costs more than a small file does.
+            data = file.read(min(limit, _SMALL_FILE) + 1)
+            if len(data) > _SMALL_FILE:
+                data += file.read(limit + 1 - len(data))
         if len(data) > limit:
             raise errors.Failed(f"{path} is larger than {limit} bytes",
                                 remedy="find out which program wrote it")

@@ -8,6 +8,7 @@ the site.
 
 from __future__ import annotations
 
+import copy
 import fnmatch
 import functools
 import hashlib
@@ -91,6 +92,7 @@ TIMEOUT = 60.0
 MAX_SIZE = 64 << 20
 
 _MERGED = re.compile(r"/(s?bin|lib(32|64|x32)?)(/|$)")
+_MERGED_PREFIXES = ("/bin", "/sbin", "/lib")
 _DPKG_FORMAT = ("${db:Status-Status}\\t${binary:Package}\\t${source:Package}\\t${Version}\\t"
                 "${Priority}${Essential}\f")
 _RPM_FORMAT = ("%{NAME}\\t%{SOURCERPM}\\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\\t%{INSTALLTIME}\\n"
@@ -145,6 +147,9 @@ class PackageDatabase:
         self._machine = machine
         self._is_merged = os.path.islink(f"{machine.root}/lib")
         self._checksums: dict[str, dict[str, str]] = {}
+        self._modified: dict[str, bool] = {}
+        self._paths: dict[str, list[str]] = defaultdict(list)       # by package
+        self._site_paths: set[str] | None = None
         self.packages: dict[str, Package] = {}
         self.owners: dict[str, list[str]] = defaultdict(list)
         if machine.files.exists(f"{DPKG}/status"):
@@ -161,6 +166,20 @@ class PackageDatabase:
         """Return the kinds of the packages that own a path; none if no package does."""
         return {self.packages[name].kind for name in self.owners.get(path, ())}
 
+    def paths_of(self, kind: str) -> set[str]:
+        """Return the paths that a package of this kind owns."""
+        paths: set[str] = set()
+        for name, package in self.packages.items():
+            if package.kind == kind:
+                paths.update(self._paths[name])
+        return paths
+
+    def site_paths(self) -> set[str]:
+        """Return the paths that only packages of the site own. Do not change the result."""
+        if self._site_paths is None:
+            self._site_paths = self.paths_of(SITE) - self.paths_of(BASE) - self.paths_of(MACHINE)
+        return self._site_paths
+
     def kinds_below(self, directory: str) -> set[str]:
         """Return the kinds of the packages that own a path below a directory."""
         prefix = f"{directory}/"
@@ -174,6 +193,7 @@ class PackageDatabase:
     def reassign(self, sources: Iterable[str], kind: str = MACHINE) -> None:
         """Change the kind of the packages that are built from these sources."""
         chosen = set(sources)
+        self._site_paths = None
         self.packages = {name: package._replace(kind=kind) if package.source in chosen
                          else package for name, package in self.packages.items()}
 
@@ -186,6 +206,12 @@ class PackageDatabase:
         return [package for name, package in self.packages.items()
                 if path not in self.owners and os.path.basename(path)
                 in self._text(f"{DPKG}/info/{name}.postinst")]
+
+    def has_changed(self, path: str) -> bool:
+        """Return is_modified() for a package's path, and look at each only once. Raises OSError."""
+        if path not in self._modified:
+            self._modified[path] = self.is_modified(path, os.lstat(self._machine.root + path))
+        return self._modified[path]
 
     def is_modified(self, path: str, status: os.stat_result) -> bool:
         """Return True if a program or library differs from what its package installed.
@@ -225,6 +251,8 @@ class PackageDatabase:
         for path, diverted in zip(map(self.canonical, lines[::3]), lines[1::3]):
             if path in self.owners:
                 self.owners[self.canonical(diverted)] = self.owners[path]
+                for name in self.owners[path]:
+                    self._paths[name].append(self.canonical(diverted))
                 # Repeat the owner: is_modified() skips a file with several owners, and a diverted
                 # file does not match its package's checksum.
                 self.owners[path] = self.owners[path] * 2
@@ -240,8 +268,11 @@ class PackageDatabase:
 
     def _add(self, package: Package, paths: Iterable[str]) -> None:
         self.packages[package.name] = package
-        for path in paths:
-            self.owners[self.canonical(path)].append(package.name)
+        real_paths = [self.canonical(path) if path.startswith(_MERGED_PREFIXES) else path
+                      for path in paths]
+        self._paths[package.name] += real_paths
+        for path in real_paths:
+            self.owners[path].append(package.name)
 
     def _records(self, *argv: str) -> list[str]:
         try:
@@ -253,3 +284,17 @@ class PackageDatabase:
 
     def _text(self, path: str) -> str:
         return self._machine.files.text(path, MAX_SIZE, ignored=FileNotFoundError)
+
+
+class PackageReader:
+    """Reads the database once, for the several users within one call. Do not keep it longer."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._database: PackageDatabase | None = None
+
+    def read(self) -> PackageDatabase:
+        """Return a database whose reassign() affects no other user. Raises errors.Failed."""
+        if self._database is None:
+            self._database = PackageDatabase(self._machine)
+        return copy.copy(self._database)

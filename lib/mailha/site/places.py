@@ -11,7 +11,6 @@ from __future__ import annotations
 import functools
 import glob
 import os
-import stat
 from contextlib import suppress
 from typing import Collection, Iterable
 
@@ -110,9 +109,10 @@ class SitePaths:
         self._os_users = _os_users(machine)
         self._foreign = {mount.mount_point for mount in mounts.mounts(machine)
                          if not is_volume(mount)}
-        self._site_directories = _ancestors(path for path in database.owners
-                                            if path.startswith("/usr/")
-                                            and SITE in database.kinds(path))
+        self._site_directories = _ancestors(path for path in database.paths_of(SITE)
+                                            if path.startswith("/usr/"))
+        self._site_paths = database.site_paths()
+        self._skipped = {*taken, *kept, *self._foreign}
         self.directories: list[str] = []
         self.files: list[str] = []
         self.pinned: list[str] = []
@@ -137,35 +137,33 @@ class SitePaths:
             if is_within(path, [*self._taken, *self._kept, *disks, *self.directories]):
                 continue
             if os.path.islink(self._root + path):
-                self._add_file(path, os.lstat(self._root + path))
+                self._add_link(path)
             elif os.path.isdir(self._root + path):
                 self.directories.append(path)
 
-    def _entries(self, directory: str) -> Iterable[tuple[str, os.stat_result]]:
-        """Yield the path and stat result of each entry, except those that cannot be the site's."""
-        for name in sorted(os.listdir(self._root + directory)):
-            path = os.path.join(directory, name)
+    def _entries(self, directory: str) -> Iterable[tuple[str, os.DirEntry[str]]]:
+        """Yield each entry with its path, except those that cannot be the site's."""
+        with os.scandir(self._root + directory) as listing:
+            entries = {entry.name: entry for entry in listing}
+        prefix = directory.rstrip("/") + "/"
+        for name in sorted(entries):
+            path = prefix + name
             # A network mount is never accessed, because its server may be down.
-            if _is_ignored(path) or path in self._taken or path in self._kept \
-                    or path in self._foreign:
-                continue
-            try:
-                yield path, os.lstat(self._root + path)
-            except FileNotFoundError:
-                continue
+            if not (_is_ignored(path) or path in self._skipped):
+                yield path, entries[name]
 
     def _search(self, directory: str) -> None:
         """Classify each entry of a directory that does not move as a whole."""
-        for path, status in self._entries(directory):
-            if not stat.S_ISDIR(status.st_mode):
-                if directory != "/" or stat.S_ISLNK(status.st_mode):
-                    self._add_file(path, status)
+        for path, entry in self._entries(directory):
+            if not entry.is_dir(follow_symlinks=False):
+                if directory != "/" or entry.is_symlink():
+                    self._add_file(path, entry)
             elif path == "/usr":
                 self._search_software(path)
             elif path == "/var/cache":
-                self.directories += [child for child, child_status in self._entries(path)
-                                     if self._is_service_directory(child, child_status)
-                                     and child_status.st_uid not in self._os_users]
+                self.directories += [child for child, child_entry in self._entries(path)
+                                     if self._is_service_directory(child, child_entry)
+                                     and _uid(child_entry) not in self._os_users]
             elif path in PARENTS or _contains(path, self._taken):
                 self._search(path)
             elif path in ALWAYS_MOVING:
@@ -175,36 +173,43 @@ class SitePaths:
 
     def _search_software(self, directory: str) -> None:
         """Find plugins, patched programs and data among the files of the site's packages."""
-        for path, status in self._entries(directory):
-            if not stat.S_ISDIR(status.st_mode):
-                self._add_file(path, status)
+        for path, entry in self._entries(directory):
+            if not entry.is_dir(follow_symlinks=False):
+                self._add_file(path, entry)
             elif path == "/usr/local":
                 self.directories += [
-                    child for child, child_status in self._entries(path)
+                    child for child, child_entry in self._entries(path)
                     if child == "/usr/local/var"
                     or os.path.basename(child) not in _STANDARD_LOCAL_DIRECTORIES
-                    and self._is_service_directory(child, child_status)]
-            elif path in self._site_directories or self._database.kinds(path) == {SITE}:
+                    and self._is_service_directory(child, child_entry)]
+            elif path in self._site_directories or path in self._site_paths:
                 self._search_software(path)
-            elif self._is_service_directory(path, status):
+            elif self._is_service_directory(path, entry):
                 self.directories.append(path)
             elif path not in self._database.owners:
                 self.files.append(f"{path}/")
 
-    def _add_file(self, path: str, status: os.stat_result) -> None:
+    def _add_file(self, path: str, entry: os.DirEntry[str]) -> None:
         """Add a file or link that no package owns, or that differs from the packaged one."""
         self._searched.add(path)
+        with suppress(FileNotFoundError):       # it has just been removed
+            if entry.is_symlink():
+                self._add_link(path)
+            elif not entry.is_file(follow_symlinks=False):
+                return
+            elif path in self._site_paths:
+                if self._database.has_changed(path):
+                    self.files.append(path)
+            elif path not in self._database.owners and self._belongs_to_site(path):
+                self.files.append(path)
+
+    def _add_link(self, path: str) -> None:
+        """Add a link that the administrator has made."""
         if path in self._relocated:
             self.files.append(path)
-        elif stat.S_ISLNK(status.st_mode):
-            if path not in self._database.owners and path != "/var/spool/mail" \
-                    and not os.readlink(self._root + path).startswith("/etc/alternatives/"):
-                self.files.append(path)
-        elif stat.S_ISREG(status.st_mode):
-            kinds = self._database.kinds(path)
-            if kinds == {SITE} and self._database.is_modified(path, status) or not kinds \
-                    and self._belongs_to_site(path):
-                self.files.append(path)
+        elif path not in self._database.owners and path != "/var/spool/mail" \
+                and not os.readlink(self._root + path).startswith("/etc/alternatives/"):
+            self.files.append(path)
 
     def _belongs_to_site(self, path: str) -> bool:
         """Return True unless an operating system package owns the path or has the same name."""
@@ -219,11 +224,19 @@ class SitePaths:
         below = self._database.kinds_below(path)
         return not below or SITE in below
 
-    def _is_service_directory(self, path: str, status: os.stat_result) -> bool:
+    def _is_service_directory(self, path: str, entry: os.DirEntry[str]) -> bool:
         """Return True for an unpackaged directory of the site that a non-root account owns."""
-        return stat.S_ISDIR(status.st_mode) and status.st_uid != 0 \
-            and path not in self._database.owners and self._belongs_to_site(path) \
+        return entry.is_dir(follow_symlinks=False) and path not in self._database.owners \
+            and _uid(entry) != 0 and self._belongs_to_site(path) \
             and not _contains(path, self._programs)
+
+
+def _uid(entry: os.DirEntry[str]) -> int:
+    """Return the owner of an entry; 0 if it has just been removed."""
+    try:
+        return entry.stat(follow_symlinks=False).st_uid
+    except FileNotFoundError:
+        return 0
 
 
 def changed_files(machine: Machine, database: PackageDatabase, skipped: Iterable[str]) -> list[str]:
@@ -240,12 +253,11 @@ def changed_files(machine: Machine, database: PackageDatabase, skipped: Iterable
         return directory not in closed and is_open(directory.rpartition("/")[0]) \
             and not os.path.islink(machine.root + directory)
 
-    for path in database.owners:
+    for path in database.site_paths() - closed:
         is_software = path.startswith(("/usr/", "/opt/")) and not path.endswith(_CACHE_SUFFIXES)
-        if is_software and path not in closed and is_open(path.rpartition("/")[0]) \
-                and database.kinds(path) == {SITE}:
+        if is_software and is_open(path.rpartition("/")[0]):
             with suppress(OSError):
-                if database.is_modified(path, os.lstat(machine.root + path)):
+                if database.has_changed(path):
                     changed.append(path)
     return sorted(changed)
 
@@ -273,8 +285,7 @@ def foreign_mounts(machine: Machine) -> set[str]:
 
 def relocated(machine: Machine, database: PackageDatabase) -> list[str]:
     """Return the site's packaged directories that the administrator has replaced with a link."""
-    packaged = {path for path in database.owners
-                if path.rpartition("/")[0] in PARENTS and database.kinds(path) == {SITE}}
+    packaged = {path for path in database.site_paths() if path.rpartition("/")[0] in PARENTS}
     table, links = mounts.mounts(machine), []
     # The standby needs its own /home, for the SSH keys of the administrators.
     for path in sorted(packaged | ALWAYS_MOVING - {"/home"}):

@@ -26,7 +26,7 @@ from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, 
 from mailha.site import inventory, messages, source_mounts, units
 from mailha.site.docker import engine
 from mailha.site.inventory import Inventory
-from mailha.site.packages import SITE, PackageDatabase
+from mailha.site.packages import SITE, PackageReader
 from mailha.site.units import InventoryUnit
 
 MAILBOX_PORTS = {110, 143, 993, 995}
@@ -114,7 +114,8 @@ def describe(machine: Machine, **arguments: Any) -> dict[str, Any]:
 
 def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = (),
             stays: Sequence[str] = (), both: Sequence[str] = (),
-            strict: bool = False, only_inventory: bool = False) -> SiteSurvey:
+            strict: bool = False, only_inventory: bool = False,
+            packages: PackageReader | None = None) -> SiteSurvey:
     """Return the survey of this machine. Raises errors.Failed.
 
     strict: refuse settings with which a failover would lose mail.
@@ -122,7 +123,7 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
 
     The other arguments are the same as for inventory.collect().
     """
-    database = PackageDatabase(machine)
+    database = (packages or PackageReader(machine)).read()
     all_units = units.find(machine, database)
     server, title = _mail_server(machine, [unit for unit in all_units if not unit.of_system])
     is_docker = _is_docker_site(machine, all_units, is_pair=bool(taken))
@@ -188,8 +189,9 @@ def _mail_server(machine: Machine,
                  units_of_site: Sequence[InventoryUnit]) -> tuple[Product | None, str]:
     """Return the mail server's product and name. The product is None if it has no agent."""
     mailbox_units = [unit for unit in units_of_site if unit.ports & MAILBOX_PORTS]
-    servers = without_included([server for server in MAIL_SERVERS if _is_installed(machine, server)
-                                and any(server.runs_unit(unit.name) for unit in units_of_site)])
+    servers = without_included([server for server in MAIL_SERVERS
+                                if any(server.runs_unit(unit.name) for unit in units_of_site)
+                                and _is_installed(machine, server)])
     # Prefer a server that listens on a port: Dovecot may only check passwords for Postfix.
     serving = [server for server in servers
                if any(unit.ports for unit in units_of_site if server.runs_unit(unit.name))]

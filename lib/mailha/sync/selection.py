@@ -23,6 +23,7 @@ is not copied; mailha.sync.needed compares it with that on the other node.
 from __future__ import annotations
 
 import fnmatch
+import functools
 import glob
 import os
 import re
@@ -43,6 +44,7 @@ from mailha.sync.settings import SyncSettings
 
 NOT_SELECTED = "it is not in a replicated directory"
 _WILDCARD = re.compile(r"[*?\[]")
+_translate = functools.lru_cache(maxsize=4096)(fnmatch.translate)
 
 TOO_WIDE = frozenset((
     "/bin /boot /dev /home /lib /lib32 /lib64 /libx32 /media /mnt /opt /proc /root /run /sbin /srv "
@@ -304,7 +306,7 @@ class _Rules:
         self._of_directories = {"": ""}
         for pattern, reason, _ in rules:
             if _WILDCARD.search(pattern):
-                self._patterns.append((fnmatch.translate(pattern.rstrip("/")), reason))
+                self._patterns.append((_translate(pattern.rstrip("/")), reason))
             else:
                 self._paths.setdefault(pattern.rstrip("/"), reason)
         # One combined expression is faster, because most paths match no pattern.
