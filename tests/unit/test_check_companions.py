@@ -57,7 +57,8 @@ def collect(more="", running=(), files=(), resources=MAIL):
         fake.files.put(path, b"0 3 * * * root maintenance\n")
     for path, text in dict(files).items():
         fake.files.put(path, text.encode())
-    return companions.collect(fake, cib.parse(configuration(resources=resources)))
+    return companions.collect(fake, cib.parse(configuration(resources=resources)),
+                              companions.list_units(fake))
 
 
 def finding_for(alice, bob, one_node=()):
@@ -155,7 +156,8 @@ def test_listening_sockets_are_collected():
     fake.processes.run(Program("/usr/sbin/opendkim", listens={
         ("127.0.0.1", 8891): Script(), "/run/opendkim/opendkim.sock": Script()}),
         cgroup="/system.slice/opendkim.service")
-    services = companions.collect(fake, cib.parse(configuration(resources=MAIL)))
+    services = companions.collect(fake, cib.parse(configuration(resources=MAIL)),
+                              companions.list_units(fake))
     assert services["opendkim.service"].listens == ["/run/opendkim/opendkim.sock", "port 8891"]
 
 

@@ -27,7 +27,8 @@ def postfix_at(address="0.0.0.0", units=UNITS, resources=MAIL):
             f"/system.slice/system-postfix.slice/{units[-1]}"
         machine.processes.run(Program("/usr/lib/postfix/sbin/master",
                                       listens={(address, 25): Script()}), cgroup=path)
-    return companions.collect(machine, cib.parse(configuration(resources=resources)))
+    return companions.collect(machine, cib.parse(configuration(resources=resources)),
+                              companions.list_units(machine))
 
 
 def check(active, standby, resources=MAIL, one_node=()):

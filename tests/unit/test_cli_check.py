@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import socket
+import threading
 
 import pytest
 import this_host
@@ -14,6 +15,7 @@ from configurations import Pacemaker, configuration
 from fake_machine import FakeMachine, FakeUnit
 from test_check import COROSYNC, DEVICES, MAIL
 
+from mailha.check import next_start, safety
 from mailha.cluster import boot, pacemaker, stonith
 from mailha.cluster.cib import QUERY
 from mailha.flow import result
@@ -368,6 +370,22 @@ def test_failed_check_on_the_other_node_is_unknown(node):
     answer_for_bob(node, unknown=["`master -V` timed out after 5 s"])
     output = call(node, "check")
     assert output.code == 3 and "cannot check: on bob: `master -V` timed out" in output.err
+
+
+def test_both_nodes_collect_their_facts_at_the_same_time(node, monkeypatch):
+    meeting, facts_of = threading.Barrier(2, timeout=60), safety.facts_of
+
+    def collect_here(machine, cib, managed_units):
+        meeting.wait()
+        return []
+
+    def collect_there(machine, name):
+        meeting.wait()
+        return facts_of(machine, name)
+
+    monkeypatch.setattr(next_start, "collect", collect_here)
+    monkeypatch.setattr(safety, "facts_of", collect_there)
+    assert call(node, "check").out.startswith("No danger to the mail was found on alice and bob")
 
 
 def test_root_key_is_used_if_the_pairing_key_fails(node):

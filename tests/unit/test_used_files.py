@@ -522,3 +522,21 @@ def test_timer_asks_the_standby_and_a_switchover_waits_for_the_remedy():
     assert "--ignore path-missing" in " ".join(pair.run("switchover --dry-run").err.split())
     pair.bob.write("/opt/conf/users", "anna\n")
     assert pair.run("switchover --dry-run").code == 0
+
+
+@pytest.mark.parametrize("is_known", [True, False], ids=["this release", "an earlier one"])
+def test_standby_is_asked_about_facts_and_files_in_one_call(monkeypatch, is_known):
+    pair, requests, run_remote = serving_pair(), [], ssh.run_remote
+    table = standby_files.UsedFile("postfix.service", False, "digest")
+    pair.alice.facts = {"used": standby_files.UsedFacts({"/opt/conf/users": table})}
+    pair.bob.facts = {"used": standby_files.UsedFacts()}
+
+    def record(machine, node, request, *arguments, **options):
+        requests.append(request)
+        if request == ssh.FACTS_AND_FILES and not is_known:
+            raise ChildFailed("bob does not support the request", command=[])
+        return run_remote(machine, node, request, *arguments, **options)
+
+    monkeypatch.setattr(ssh, "run_remote", record)
+    assert "bob lacks /opt/conf/users" in " ".join(pair.run("switchover --dry-run").err.split())
+    assert requests == [ssh.FACTS_AND_FILES, *([] if is_known else [ssh.FACTS, ssh.FILES])]

@@ -37,6 +37,7 @@ from mailha.services.contents import SERVICES
 from mailha.services.release import read as read_last_run
 from mailha.site import address_files, boot_addresses, reach, service
 from mailha.site.model import backing_disks, has_site
+from mailha.site.packages import PackageReader
 from mailha.sync.account_files import read_lines
 from mailha.sync.cluster import addresses as floating_addresses
 
@@ -69,6 +70,16 @@ class Inspection:
         if not self.has_cluster:
             return list(PRODUCTS)
         return list(dict.fromkeys(in_cluster(self.cib).values()))
+
+    @functools.cached_property
+    def packages(self) -> PackageReader:
+        """The package database, which several collectors need."""
+        return PackageReader(self.machine)
+
+    @functools.cached_property
+    def unit_lists(self) -> companions.UnitLists:
+        """The active and the enabled units. Raises errors.Failed."""
+        return companions.list_units(self.machine)
 
     @property
     def managed_units(self) -> list[str]:
@@ -239,13 +250,16 @@ def one_node_list(here: Inspection) -> list[str]:
 
 def companion_facts(here: Inspection) -> dict[str, CompanionFacts] | None:
     """Return the companion services; None if the whole site moves."""
-    return None if has_site(here.cib) else companions.collect(here.machine, here.cib)
+    if has_site(here.cib):
+        return None
+    return companions.collect(here.machine, here.cib, here.unit_lists)
 
 
 def site_facts(here: Inspection) -> SiteFacts:
     """Return the parts of the site that do not move with the mail."""
     if has_site(here.cib):
-        return site.collect(here.machine, here.cib, here.facts.node, here.facts.unknown)
+        return site.collect(here.machine, here.cib, here.facts.node, here.facts.unknown,
+                            here.packages)
     return site.collect_by_hand(here.machine, here.cib)
 
 
@@ -264,7 +278,7 @@ def site_needs(here: Inspection) -> NeedsFacts | None:
     found = needs.collect(here.machine, here.cib, names, here.facts.files)
     if found and here.facts.site.digest:
         with errors.recorded_in(here.facts.unknown):
-            needs.add_site(here.machine, here.cib, found)
+            needs.add_site(here.machine, here.cib, found, here.packages)
     return found
 
 

@@ -11,7 +11,7 @@ import hashlib
 from dataclasses import dataclass, field
 from fnmatch import fnmatch
 from itertools import permutations
-from typing import Collection, Iterator, Mapping, Sequence
+from typing import Collection, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import text_files
@@ -103,18 +103,29 @@ class CompanionFacts:
     takes_letters: bool = False
 
 
+class UnitLists(NamedTuple):
+    """The units of a node.
+
+    active: the active services and timers.
+    wanted: the enabled units, by the unit that starts them.
+    """
+
+    active: set[str]
+    wanted: dict[str, set[str]]
+
+
 def started_by_agents(cib: Cib) -> list[str]:
     """Return the units that the cluster's agents start when they need them, such as saslauthd."""
     return [unit for resource in all_resources(cib) for product in PRODUCTS
             if resource.agent == product.type for unit in product.starts]
 
 
-def collect(machine: Machine, cib: Cib) -> dict[str, CompanionFacts]:
+def collect(machine: Machine, cib: Cib, lists: UnitLists) -> dict[str, CompanionFacts]:
     """Return the companion services by unit name, or by path for cron jobs.
 
     Raises errors.Failed.
     """
-    companions = dict(_units(machine, _managed_units(cib), started_by_agents(cib)))
+    companions = dict(_units(machine, lists, _managed_units(cib), started_by_agents(cib)))
     _add_listeners(machine, companions)
     companions.update(_cron(machine))
     return companions
@@ -186,14 +197,10 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
     return any(fnmatch(name, pattern) for pattern in patterns)
 
 
-def active_units(machine: Machine) -> set[str]:
-    """Return the active services and timers. Raises errors.Failed."""
+def list_units(machine: Machine) -> UnitLists:
+    """Return the active and the enabled units. Raises errors.Failed."""
     output = machine.children.run(LIST_ACTIVE, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
-    return {line.split()[0] for line in output.splitlines() if line.strip()}
-
-
-def wanted_units(machine: Machine) -> dict[str, set[str]]:
-    """Return the enabled units, by the unit that starts them."""
+    active = {line.split()[0] for line in output.splitlines() if line.strip()}
     # Read the links directly: 'systemctl list-unit-files' takes seconds on a busy node.
     wanted: dict[str, set[str]] = {}
     for directory in BOOT_LINK_DIRECTORIES:
@@ -201,18 +208,18 @@ def wanted_units(machine: Machine) -> dict[str, set[str]]:
             target, _, kind = name.rpartition(".")
             if kind in ("wants", "requires"):
                 wanted.setdefault(target, set()).update(machine.files.names(f"{directory}/{name}"))
-    return wanted
+    return UnitLists(active, wanted)
 
 
-def _units(machine: Machine, managed_patterns: Sequence[str], on_demand_units: Sequence[str]
-           ) -> Iterator[tuple[str, CompanionFacts]]:
+def _units(machine: Machine, lists: UnitLists, managed_patterns: Sequence[str],
+           on_demand_units: Sequence[str]) -> Iterator[tuple[str, CompanionFacts]]:
     """Yield services and timers that are running, start at boot, or are started by the cluster.
 
     managed_patterns: patterns for the units that the cluster manages, which are left out.
     on_demand_units: the units that an agent starts when it needs them.
     """
-    active = active_units(machine)
-    enabled: set[str] = set().union(*wanted_units(machine).values())
+    active = lists.active
+    enabled: set[str] = set().union(*lists.wanted.values())
     names = [name for name in sorted({*active, *enabled, *on_demand_units})
              if name.endswith((".service", ".timer")) and "@." not in name
              and not _matches(name, managed_patterns)

@@ -29,29 +29,38 @@ of those rules has reported the cause, the simulation does not report it again.
 """
 
 
-def add_to(machine: Machine, report: SafetyReport) -> None:
-    """Add the findings of the simulation to a report about a running cluster."""
-    if report.situation:
-        report.findings += find_problems(machine, report.situation,
-                                         {finding.kind for finding in report.findings},
-                                         SIMULATION_TIMEOUT)
+class Simulation:
+    """The effects of single faults. run() needs no finding, so it can run next to the checks."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._proof: proof.Proof | None = None
+        self._failure = ""
+
+    def run(self, situation: Situation) -> None:
+        """Simulate the faults."""
+        try:
+            cib = reading.read_running(self._machine.children)
+            # The search for remedies may take as long as the simulation, so each gets half.
+            self._proof = proof.prove(cib, quorum.parse(situation.corosync),
+                                      limit=SIMULATION_TIMEOUT / 2)
+        except errors.MailhaError as error:
+            self._failure = error.reason
+
+    def add_to(self, report: SafetyReport) -> None:
+        """Add the findings to a report. There are none unless run() was called."""
+        if self._proof:
+            reported = {finding.kind for finding in report.findings}
+            report.findings += _find_problems(self._proof, reported)
+        elif self._failure:
+            report.findings.append(_not_simulated(f"no failure was simulated: {self._failure}"))
+        else:
+            return
         report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
 
 
-def find_problems(machine: Machine, situation: Situation, reported: set[catalog.Kind],
-                  seconds: float) -> Iterator[Finding]:
-    """Yield the effects of single faults.
-
-    reported: the kinds that other rules have already reported.
-    seconds: the time limit.
-    """
-    try:
-        cib = reading.read_running(machine.children)
-        # The search for remedies may take as long as the simulation, so allow each half the time.
-        report = proof.prove(cib, quorum.parse(situation.corosync), limit=seconds / 2)
-    except errors.MailhaError as error:
-        yield _not_simulated(f"no failure was simulated: {error.reason}")
-        return
+def _find_problems(report: proof.Proof, reported: set[catalog.Kind]) -> Iterator[Finding]:
+    """Yield the effects of single faults. reported: the kinds that other rules have reported."""
     for example in report.counter_examples:
         if example.fault and not reported.intersection(_RULES_BY_CAUSE.get(example.cause, ())):
             fault, _, effect = example.story.partition(". ")

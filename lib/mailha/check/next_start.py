@@ -116,8 +116,8 @@ def _config_tests(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> I
     for resource in all_resources(cib):
         if resource.agent == contents.MOUNTS_AGENT and machine.files.exists(contents.FILE):
             names.update(unit.name for unit in contents.read(machine).units)
-        elif resource.standard in ("systemd", "service", "lsb") and not resource.is_cloned:
-            names.add(resource.type.removesuffix(".service") + ".service")
+        elif resource.unit and not resource.is_cloned:
+            names.add(resource.unit)
     tests: list[tuple[config_tests.ConfigTest, Unit]] = []
     for name, unit in machine.systemd.units(sorted(filter(_is_service, names))).items():
         if unit.name != name or unit.active != "active" or unit.is_wrapper:

@@ -213,9 +213,9 @@ class Facts:
     link_check: str = ""
     unknown: list[str] = field(default_factory=list)
 
-    def to_json(self) -> str:
-        """Return the document that another node reads."""
-        return json.dumps({"format": FORMAT, **asdict(self)}, sort_keys=True)
+    def to_json(self, **more: object) -> str:
+        """Return the document that another node reads. more: further keys."""
+        return json.dumps({"format": FORMAT, **asdict(self), **more}, sort_keys=True)
 
 
 def parse(document: str) -> Facts:

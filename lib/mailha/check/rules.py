@@ -4,8 +4,8 @@
 To add a check, give it a row in TABLE, and its fact a field in mailha.check.node.Facts. An older
 node does not send that field, so its default must cause no finding.
 
-The collectors run in the order of the table, so a collector may read the facts of earlier rows. The
-rules run when all nodes have answered, and may read any fact.
+The collectors run in the order of the table, so a collector may read the facts of earlier rows;
+those in FIRST may read none. The rules run when all nodes have answered, and may read any fact.
 """
 
 from __future__ import annotations
@@ -153,16 +153,16 @@ def _promotion(here: Inspection) -> object:
     return drbd_promotion.collect(here.machine, here.cib, here.facts.unknown)
 
 
-def _stray_units(here: Inspection) -> object:
-    return stray_units.collect(here.machine, here.cib, here.facts.units)
-
-
 def _sync(here: Inspection) -> object:
     return config_sync.collect(here.machine, here.cib)
 
 
 def _system(here: Inspection) -> object:
     return system.collect(here.machine, list(floating_addresses(here.cib)))
+
+
+def _used(here: Inspection) -> object:
+    return standby_files.collect(here.machine, here.cib, here.packages)
 
 
 TABLE = (
@@ -206,11 +206,11 @@ TABLE = (
     Rule(find_problems=standby.find_problems),
     Rule("listeners", _of_cluster(listeners.collect), listeners.find_problems),
     Rule("needs", collecting.site_needs, needs.find_problems),
-    Rule("used", _of_cluster(standby_files.collect), standby_files.find_problems),
+    Rule("used", _used, standby_files.find_problems),
     Rule("unwritable", _of_cluster(writing.collect), writing.find_problems),
     Rule("one_node", collecting.one_node_list),
     Rule("neighbours", collecting.companion_facts, postfix.find_problems),
-    Rule("stray_units", _stray_units, stray_units.find_problems),
+    Rule("stray_units", stray_units.collect, stray_units.find_problems),
     Rule("keepalive", _of_machine(keepalive.collect), keepalive.find_problems),
     Rule("waiting", _of_machine(local_mail.collect), local_mail.find_problems, Scope.MACHINE),
     Rule(find_problems=nodes.find_wrong_clocks),
@@ -261,24 +261,40 @@ TABLE = (
 
 FOR_STATUS = [rule for rule in TABLE if rule.scope is Scope.STATUS]
 
+FIRST = [rule for rule in TABLE if rule.key in ("addresses", "used")]
+"""The facts that lead to questions for other machines. These answer while the REST is collected."""
+
+REST = [rule for rule in TABLE if rule not in FIRST]
+
 WITHOUT_CLUSTER = [rule for rule in TABLE if rule.scope is Scope.ALWAYS]
 
 
 def collect(machine: Machine, cib: Cib | None, node: str, rows: Sequence[Rule] = TABLE) -> Facts:
-    """Return the facts about this node. Their field `unknown` lists the errors of the collectors.
+    """Return the facts about this node. The arguments are those of begin() and add_facts()."""
+    here = begin(machine, cib, node)
+    add_facts(here, rows)
+    return here.facts
+
+
+def begin(machine: Machine, cib: Cib | None, node: str) -> Inspection:
+    """Return an inspection that has no facts yet.
 
     cib: None if there is no cluster.
     node: the name of this node.
     """
     facts = Facts(node, machine.clock.wall(), mailha.__version__)
-    here = Inspection(machine, cib or empty_cib(), cib is not None, facts)
+    return Inspection(machine, cib or empty_cib(), cib is not None, facts)
+
+
+def add_facts(here: Inspection, rows: Sequence[Rule]) -> None:
+    """Collect the facts of these rows. The field `unknown` gets the errors of the collectors."""
+    facts = here.facts
     for rule in rows:
         is_possible = here.has_cluster or rule.scope in (Scope.MACHINE, Scope.ALWAYS)
         if rule.collect and is_possible:
             with errors.recorded_in(facts.unknown):
                 setattr(facts, rule.key, rule.collect(here))
     facts.unknown = list(dict.fromkeys(facts.unknown))  # one cause can fail several collectors
-    return facts
 
 
 def apply(situation: Situation, rows: Sequence[Rule]) -> list[Finding]:

@@ -5,13 +5,18 @@ from __future__ import annotations
 
 import json
 import os
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
+from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.check import (addresses, cluster, config_sync, flow, next_start, nodes, power, rules,
                           standby_files, watchdog)
 from mailha.check.cluster import Situation
+from mailha.check.collecting import Inspection
+from mailha.check.fact_types import Reply, UsedFacts
 from mailha.check.node import Facts, parse
+from mailha.check.rules import Rule
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
 from mailha.cluster import cib as cibs
 from mailha.cluster.cib import Cib, CibUnreadable, read
@@ -21,6 +26,7 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, LEVELS, Finding
 from mailha.flow.result import UNKNOWN, duration
+from mailha.node import documents
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.pair.paths import TESTED_DEVICES
@@ -47,6 +53,8 @@ FACTS_TIMEOUT = 45.0
 """Timeout for fetching the other nodes' facts in parallel, in seconds. They cost up to four seconds
 of CPU time, and a busy node must not look hung.
 """
+
+_SSH_FAILED = 255
 
 POWER_TIMEOUT = 15.0
 """Timeout for fencing devices, in seconds."""
@@ -83,18 +91,48 @@ class SafetyReport:
         return not any(finding.level in LEVELS[:2] for finding in self.findings)
 
 
+class _Answer(NamedTuple):
+    """What another node has said, and when by this node's clock. facts: see facts_of()."""
+
+    facts: Facts | str
+    time: float
+    reply: Reply | None = None
+
+
 def local_facts(machine: Machine) -> Facts:
     """Return the facts of this node, with or without a cluster."""
+    return _inspect(machine).facts
+
+
+def _inspect(machine: Machine) -> Inspection:
     try:
         cib = read(machine, QUERY_TIMEOUT)
         name = pacemaker.own_name(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
-        return rules.collect(machine, None, os.uname().nodename.partition(".")[0])
-    facts = rules.collect(machine, cib.on(name), name)
-    config_sync.confirm(machine, facts.sync)
-    facts.outdated = config_sync.collect_outdated(machine, cib)
-    facts.time = machine.clock.wall()       # the other node compares it with its own clock
-    return facts
+        here = rules.begin(machine, None, os.uname().nodename.partition(".")[0])
+        rules.add_facts(here, rules.TABLE)
+        return here
+    here = rules.begin(machine, cib.on(name), name)
+    rules.add_facts(here, rules.TABLE)
+    config_sync.confirm(machine, here.facts.sync)
+    here.facts.outdated = config_sync.collect_outdated(machine, cib)
+    here.facts.time = machine.clock.wall()      # the other node compares it with its own clock
+    return here
+
+
+def local_facts_and_reply(machine: Machine, question: str) -> str:
+    """Return the JSON of the facts, with that of local_reply() as "reply". Raises errors.Failed.
+
+    If there is no reply, the other node asks again with `--files`, and so learns the reason.
+    """
+    used = standby_files.parse_question(question)
+    here = _inspect(machine)
+    reply = None
+    if here.has_cluster:
+        with suppress(errors.MailhaError, OSError):
+            reply = asdict(standby_files.answer(machine, here.cib, used, here.packages))
+        here.facts.time = machine.clock.wall()
+    return here.facts.to_json(reply=reply)
 
 
 def local_reply(machine: Machine, question: str) -> str:
@@ -103,11 +141,13 @@ def local_reply(machine: Machine, question: str) -> str:
     return json.dumps(asdict(standby_files.answer(machine, read(machine, QUERY_TIMEOUT), used)))
 
 
-def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
+def run_checks(machine: Machine, supplied: list[Facts], *, login: bool,
+               meanwhile: Callable[[Situation], None] = lambda situation: None) -> SafetyReport:
     """Return all findings about the cluster that this node belongs to.
 
     supplied: facts about other nodes, from --with.
     login: query the other nodes over SSH.
+    meanwhile: runs in another thread, and must not read the situation's facts.
     Raises errors.Failed if Pacemaker is running but does not answer.
     """
     timeout = QUERY_TIMEOUT if login else NAGIOS_QUERY_TIMEOUT
@@ -117,18 +157,22 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> Safet
         if is_pacemaker_active(machine):
             raise
         return _without_cluster(machine, supplied)
-    situation = _situation(machine, cib, timeout, quick=False,
-                           wait=probes.WAIT if login else NAGIOS_QUERY_TIMEOUT)
-    situation.facts.update((facts.node, facts) for facts in supplied)
+    situation = _situation(machine, cib, timeout, probes.WAIT if login else NAGIOS_QUERY_TIMEOUT)
     report = SafetyReport(situation.here)
-    with ThreadPoolExecutor(2) as executor:
+    with ThreadPoolExecutor(3) as executor:
         readings = executor.submit(power.read, machine, cib, situation.here, situation.status,
                                    POWER_TIMEOUT if login else NAGIOS_POWER_TIMEOUT)
+        here = _begin_inspection(machine, situation, rules.FIRST)
         foreign_owners = executor.submit(addresses.find_foreign_owners, machine,
                                          replace(situation, facts=dict(situation.facts)))
-        if login:
-            _add_other_nodes(machine, situation, report)
-    situation.replies = standby_files.ask(machine, situation, report.unknown)
+        known = [facts.node for facts in supplied]
+        others = [node for node in situation.status.online if login and node not in known]
+        with _asking(here, others) as answers:
+            other_work = executor.submit(_after, answers.values(), meanwhile, situation)
+            _finish_inspection(here, situation, timeout, rules.REST)
+        situation.facts.update((facts.node, facts) for facts in supplied)
+        _add_answers(machine, situation, report, answers)
+    other_work.result()
     situation.foreign_owners = foreign_owners.result()
     situation.power = readings.result()
     _apply_rules(situation, report)
@@ -138,8 +182,11 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> Safet
 
 def read_situation(machine: Machine) -> Situation:
     """Return the input for cluster_findings(), in a fraction of a second. Raises errors.Failed."""
-    return _situation(machine, cibs.parse(pacemaker.run_tool(machine, cibs.QUERY, QUERY_TIMEOUT)),
-                      QUERY_TIMEOUT, quick=True)
+    cib = cibs.parse(pacemaker.run_tool(machine, cibs.QUERY, QUERY_TIMEOUT))
+    situation = _situation(machine, cib, QUERY_TIMEOUT)
+    here = _begin_inspection(machine, situation, [])
+    _finish_inspection(here, situation, QUERY_TIMEOUT, rules.FOR_STATUS)
+    return situation
 
 
 def cluster_findings(situation: Situation) -> list[Finding]:
@@ -152,10 +199,12 @@ def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
 
     No BMC is queried and no fault is simulated. Raises errors.Failed.
     """
-    situation = _situation(machine, read(machine, 2 * QUERY_TIMEOUT), QUERY_TIMEOUT, quick=False)
+    situation = _situation(machine, read(machine, 2 * QUERY_TIMEOUT), QUERY_TIMEOUT)
     report = SafetyReport(situation.here)
-    _add_other_nodes(machine, situation, report)
-    situation.replies = standby_files.ask(machine, situation, report.unknown)
+    here = _begin_inspection(machine, situation, rules.FIRST)
+    with _asking(here, situation.status.online) as answers:
+        _finish_inspection(here, situation, QUERY_TIMEOUT, rules.REST)
+    _add_answers(machine, situation, report, answers)
     _apply_rules(situation, report)
     quick_facts = {node: rules.quick_part(facts) for node, facts in situation.facts.items()}
     quick_findings = cluster_findings(replace(situation, facts=quick_facts))
@@ -208,9 +257,8 @@ def no_cluster(machine: Machine, node: str) -> Finding:
                    f"'mailha replace {node}' on the other node", node)
 
 
-def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
-               wait: float = probes.WAIT) -> Situation:
-    """Return the state of the cluster and the facts about this node.
+def _situation(machine: Machine, cib: Cib, timeout: float, wait: float = probes.WAIT) -> Situation:
+    """Return the state of the cluster, without the facts of any node.
 
     timeout: the limit for each query, in seconds.
     wait: how long to wait for Pacemaker's probes in a cluster with a mail server, in seconds.
@@ -218,39 +266,72 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
     here = pacemaker.own_name(machine, timeout)
     cib = cib.on(here)
     status = probes.status_after_probes(machine, timeout, wait if mail_servers(cib) else 0)
-    facts = rules.collect(machine, cib, here, rules.FOR_STATUS if quick else rules.TABLE)
-    situation = Situation(here, cib, status, {here: facts},
-                          corosync=machine.files.edited_text(stonith.COROSYNC),
-                          tested_devices=machine.files.edited_text(TESTED_DEVICES),
-                          routed=read_routed(machine, cib, status),
-                          pause=monitor_pause.read(machine),
-                          replacement=unfinished_replacement(machine),
-                          hidden_addresses=hidden_addresses(machine, cib))
-    with errors.recorded_in(facts.unknown):
+    return Situation(here, cib, status, {},
+                     corosync=machine.files.edited_text(stonith.COROSYNC),
+                     tested_devices=machine.files.edited_text(TESTED_DEVICES),
+                     routed=read_routed(machine, cib, status),
+                     pause=monitor_pause.read(machine),
+                     replacement=unfinished_replacement(machine),
+                     hidden_addresses=hidden_addresses(machine, cib))
+
+
+def _begin_inspection(machine: Machine, situation: Situation, rows: Sequence[Rule]) -> Inspection:
+    """Add the first facts about this node to a situation."""
+    here = rules.begin(machine, situation.cib, situation.here)
+    situation.facts[situation.here] = here.facts
+    rules.add_facts(here, rows)
+    return here
+
+
+def _finish_inspection(here: Inspection, situation: Situation, timeout: float,
+                       rows: Sequence[Rule]) -> None:
+    """Add the other facts, and what this node knows of the links, the votes and the fencing."""
+    machine, cib = here.machine, situation.cib
+    rules.add_facts(here, rows)
+    with errors.recorded_in(here.facts.unknown):
         situation.links = cluster.links(machine, timeout)
-    try:
+    with errors.recorded_in(here.facts.unknown):
         if situation.votes.device_votes or watchdog.sbd_devices(cib):
             situation.ballot = witness.query_votes(machine, timeout)
-        situation.fencing = stonith.check_fencing(machine, cib, here, "", timeout)
-    except errors.MailhaError as error:
-        facts.unknown.append(str(error))
-    return situation
+        situation.fencing = stonith.check_fencing(machine, cib, situation.here, "", timeout)
 
 
-def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyReport) -> None:
-    """Add the facts from the nodes that answer."""
-    others = [node for node in situation.status.online if node not in situation.facts]
-    if others:
-        local = situation.facts[situation.here]
-        config_sync.confirm(machine, local.sync)
-        local.outdated = config_sync.collect_outdated(machine, situation.cib)
-    for node, facts in _query_nodes(machine, others).items():
+@contextmanager
+def _asking(here: Inspection, names: Iterable[str]) -> Iterator[dict[str, Future[_Answer]]]:
+    """Let the other nodes collect their facts during the block, which waits for them at its end."""
+    others = [node for node in names if node != here.facts.node]
+    if others:      # first, because that comparison can change the facts of each node
+        config_sync.confirm(here.machine, config_sync.collect(here.machine, here.cib))
+    with ThreadPoolExecutor(len(others) or 1) as executor:
+        yield {node: executor.submit(_ask, here.machine, node, here.facts.used) for node in others}
+
+
+def _after(answers: Iterable[Future[_Answer]], work: Callable[[Situation], None],
+           situation: Situation) -> None:
+    """Begin some work when the other nodes have answered.
+
+    Virtual nodes may share their processors, and the work must not make a node's query time out.
+    """
+    for answer in answers:
+        answer.result()
+    work(situation)
+
+
+def _add_answers(machine: Machine, situation: Situation, report: SafetyReport,
+                 answers: Mapping[str, Future[_Answer]]) -> None:
+    """Add the facts from the nodes that have answered, and what they have of the site's files."""
+    replies = {}
+    for node, future in answers.items():
+        facts, time, reply = future.result()
         if isinstance(facts, Facts):
             situation.facts[facts.node] = facts
-            situation.answer_times[facts.node] = machine.clock.wall()
+            situation.answer_times[facts.node] = time
+            if reply:
+                replies[facts.node] = reply
         elif facts:
             report.unknown.append(f"the facts of {node}: {facts}")
             situation.unresponsive.append(node)
+    situation.replies = standby_files.ask(machine, situation, report.unknown, replies)
 
 
 def _apply_rules(situation: Situation, report: SafetyReport) -> None:
@@ -268,12 +349,22 @@ def _apply_rules(situation: Situation, report: SafetyReport) -> None:
         report.probe = f"{text} (probed {duration(probed[1])} ago)"
 
 
-def _query_nodes(machine: Machine, others: list[str]) -> dict[str, Facts | str]:
-    """Return the facts of other nodes, or the reason why they are missing; see facts_of()."""
-    if not others:
-        return {}
-    with ThreadPoolExecutor(len(others)) as executor:
-        return dict(zip(others, executor.map(lambda node: facts_of(machine, node), others)))
+def _ask(machine: Machine, node: str, used: UsedFacts | None) -> _Answer:
+    """Ask another node for its facts and, in the same call, about the files that are used here."""
+    if used and used != UsedFacts():
+        question = json.dumps(asdict(used)).encode()
+        try:
+            for output in ssh.run_remote(machine, node, ssh.FACTS_AND_FILES, FACTS_TIMEOUT,
+                                         question):
+                with suppress(errors.MailhaError, ValueError, TypeError):
+                    reply = json.loads(output).get("reply")
+                    return _Answer(parse(output.decode("utf-8", "replace")), machine.clock.wall(),
+                                   documents.load(Reply, reply) if reply else None)
+        except ChildFailed as error:
+            if isinstance(error, ChildTimedOut) or error.exit_code == _SSH_FAILED:
+                return _Answer(_describe_failure(machine, node, error), machine.clock.wall())
+    # A node with an earlier release knows only this request.
+    return _Answer(facts_of(machine, node), machine.clock.wall())
 
 
 def facts_of(machine: Machine, node: str) -> Facts | str:
@@ -289,14 +380,18 @@ def facts_of(machine: Machine, node: str) -> Facts | str:
                 return parse(output.decode("utf-8", "replace"))
             except errors.MailhaError as error:
                 reason = str(error)
-    except ChildTimedOut:
-        return f"it did not answer within {FACTS_TIMEOUT:g} s, so it may be hung"
     except ChildFailed as error:
-        return str(link.ssh_error(peers.find(machine, node),
-                                  error.stderr.decode("utf-8", "replace"),
-                                  peers.short_name(machine))
-                   if error.stderr else error)
+        return _describe_failure(machine, node, error)
     return reason if node in machine.files.names(peers.PEERS) else ""
+
+
+def _describe_failure(machine: Machine, node: str, error: ChildFailed) -> str:
+    if isinstance(error, ChildTimedOut):
+        return f"it did not answer within {FACTS_TIMEOUT:g} s, so it may be hung"
+    if not error.stderr:
+        return str(error)
+    stderr = error.stderr.decode("utf-8", "replace")
+    return str(link.ssh_error(peers.find(machine, node), stderr, peers.short_name(machine)))
 
 
 def outside_cluster(machine: Machine, node: str) -> list[Finding]:

@@ -34,6 +34,7 @@ from mailha.services import contents, records
 from mailha.services.contents import SERVICES, Contents
 from mailha.site import messages, originals, settings, survey, unit_guards, units
 from mailha.site.docker import engine, limits
+from mailha.site.packages import PackageReader
 from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.sync import cluster, node_identity, pause
 
@@ -43,7 +44,8 @@ _BY_HAND = ("add it on both nodes; in the manual, see 'Delivery through a pipe' 
             "Exim's acl_smtp_rcpt and hold_domains 'Mail waits meanwhile' in config-sync.md")
 
 
-def collect(machine: Machine, cib: Cib, node: str, unknown: list[str]) -> SiteFacts:
+def collect(machine: Machine, cib: Cib, node: str, unknown: list[str],
+            packages: PackageReader | None = None) -> SiteFacts:
     """Return the facts of this node. Raises errors.Failed if contents.FILE is damaged.
 
     unknown: gets the error of each part that fails. The other parts are still reported.
@@ -75,7 +77,7 @@ def collect(machine: Machine, cib: Cib, node: str, unknown: list[str]) -> SiteFa
     with recorded_in(unknown):
         facts.runs_commands = settings.postfix_runs_commands(local(machine))
     with recorded_in(unknown):
-        _add_inventory(machine, cib, node, site, facts)
+        _add_inventory(machine, cib, node, site, facts, packages)
     return facts
 
 
@@ -119,10 +121,12 @@ def _tcp(sockets: list[str]) -> list[str]:
     return [socket for socket in sockets if not socket.startswith("/")]
 
 
-def _add_inventory(machine: Machine, cib: Cib, node: str, site: Contents, facts: SiteFacts) -> None:
+def _add_inventory(machine: Machine, cib: Cib, node: str, site: Contents, facts: SiteFacts,
+                   packages: PackageReader | None) -> None:
     """Compare the active node with the site list. Raises errors.Failed."""
     decisions = survey.existing_decisions(site, cib, node)
-    inventory = survey.collect(machine, only_inventory=True, **decisions).inventory
+    inventory = survey.collect(machine, only_inventory=True, packages=packages,
+                               **decisions).inventory
     facts.listed = [name.partition(":")[0] for name in site.packages]
     facts.plugins = inventory.plugins
     facts.sockets = {unit.name: _tcp(unit.listens) for unit in inventory.units

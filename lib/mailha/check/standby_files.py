@@ -4,7 +4,7 @@
 It may lie on the mail disk or a file server, be a log or a temporary file, belong to the operating
 system, or be copied by config-sync. Any other file must be the same on the standby; a package's
 file must be undamaged there, and so must that package's other programs. The standby cannot know
-these files, so `mailha check` asks it about them when it has the active node's facts.
+these files, so `mailha check` asks it about them.
 
 The rules are silent about what the administrator has left to one node, and about differences
 during an update.
@@ -19,7 +19,7 @@ import os
 import stat
 from contextlib import suppress
 from dataclasses import asdict
-from typing import Iterator
+from typing import Iterator, Mapping
 
 from mailha.check import scratch_files, settled_paths, used_files, writing
 from mailha.check.cluster import Situation
@@ -39,7 +39,7 @@ from mailha.products.catalog import of_resource
 from mailha.services import records
 from mailha.site import places
 from mailha.site.model import has_site
-from mailha.site.packages import SITE, PackageDatabase
+from mailha.site.packages import SITE, PackageDatabase, PackageReader
 from mailha.site.places import is_within
 from mailha.site.survey import POSTFIX_DIRECTORIES
 from mailha.sync import pause, ssh
@@ -60,10 +60,10 @@ _TABLE_SUFFIXES = (".db", ".lmdb", ".cdb")
 # The active node
 
 
-def collect(machine: Machine, cib: Cib) -> UsedFacts:
+def collect(machine: Machine, cib: Cib, packages: PackageReader | None = None) -> UsedFacts:
     """Return what the site uses here; nothing on a standby. Raises errors.Failed or OSError."""
     observation = used_files.observe(machine, cib)
-    _look_up_packages(machine, observation)
+    _look_up_packages(machine, observation, packages or PackageReader(machine))
     files = {}
     for path, sighting in observation.files.items():
         package = "" if sighting.is_written else sighting.package or ""
@@ -92,12 +92,12 @@ def collect(machine: Machine, cib: Cib) -> UsedFacts:
     return facts
 
 
-def _look_up_packages(machine: Machine, observation: Observation) -> None:
+def _look_up_packages(machine: Machine, observation: Observation, packages: PackageReader) -> None:
     """Complete the new sightings. Only they need the package database, which is slow to read."""
     new = [path for path, sighting in observation.files.items() if sighting.package is None]
     if not new:
         return
-    database = PackageDatabase(machine)
+    database = packages.read()
     for path in new:
         sighting = observation.files[path]
         # The administrator or a service changes the files in /etc and /var.
@@ -183,7 +183,9 @@ def _digest(path: str) -> str:
 # The standby
 
 
-def answer(machine: Machine, cib: Cib, used: UsedFacts) -> Reply:
+def answer(
+    machine: Machine, cib: Cib, used: UsedFacts, packages: PackageReader | None = None
+) -> Reply:
     """Return what this node has of another node's files. Raises errors.Failed."""
 
     def compare_used_files() -> bytes:
@@ -195,17 +197,19 @@ def answer(machine: Machine, cib: Cib, used: UsedFacts) -> Reply:
     unwritable = writing.find_unwritable(machine, cib, [*writing.DIRECTORIES, *used.workspaces])
     versions = pause.versions(machine, list(used.packages))
     same = {name for name, version in versions.items() if used.packages.get(name) == version}
-    return Reply(states, versions, unwritable, _damaged_programs(machine, cib, same))
+    damaged = {}
+    if same:
+        damaged = _damaged_programs(machine, cib, (packages or PackageReader(machine)).read(), same)
+    return Reply(states, versions, unwritable, damaged)
 
 
-def _damaged_programs(machine: Machine, cib: Cib, packages: set[str]) -> dict[str, UsedFile]:
+def _damaged_programs(
+    machine: Machine, cib: Cib, database: PackageDatabase, packages: set[str]
+) -> dict[str, UsedFile]:
     """Return the programs and libraries that are not as these packages have installed them.
 
     Many are open only for a moment, or only at a start. Raises errors.Failed.
     """
-    if not packages:
-        return {}
-    database = PackageDatabase(machine)
 
     def verify_packages() -> bytes:
         own = OwnDisks(machine, cib)
@@ -246,8 +250,17 @@ def parse_question(text: str) -> UsedFacts:
         raise errors.Failed("the input is not a list of files from the other node") from None
 
 
-def ask(machine: Machine, situation: Situation, unknown: list[str]) -> list[Reply]:
-    """Return the replies of the nodes that could take over. unknown: gets the errors."""
+def ask(
+    machine: Machine,
+    situation: Situation,
+    unknown: list[str],
+    received: Mapping[str, Reply] = {},
+) -> list[Reply]:
+    """Return the replies of the nodes that could take over.
+
+    unknown: gets the errors.
+    received: the replies about this node's files that have come with the facts, by node.
+    """
     replies = []
     for active, node in itertools.permutations(situation.facts, 2):
         used = situation.facts[active].used
@@ -257,7 +270,10 @@ def ask(machine: Machine, situation: Situation, unknown: list[str]) -> list[Repl
         # A node without this fact has an older release, which does not know the question.
         if is_reachable and situation.facts[node].used is not None:
             try:
-                reply = _reply_of(machine, situation, node, used)
+                if active == situation.here and node in received:
+                    reply = received[node]
+                else:
+                    reply = _reply_of(machine, situation, node, used)
                 _keep_differences(machine, situation, active, reply.damaged)
             except (errors.MailhaError, OSError) as error:
                 unknown.append(f"whether {node} has the files that the site uses: {error}")

@@ -9,45 +9,39 @@ from __future__ import annotations
 
 import shlex
 from fnmatch import fnmatch
-from itertools import chain
-from typing import Collection, Iterator, Mapping
+from typing import Collection, Iterator
 
 from mailha.check import companions
 from mailha.check.cluster import Situation
-from mailha.check.node import UnitFacts
-from mailha.cluster.cib import Cib, all_resources
+from mailha.check.collecting import Inspection
+from mailha.cluster.cib import all_resources
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
-from mailha.node.machine import Machine
 from mailha.products.catalog import in_cluster
 from mailha.products.product import Product
 from mailha.site.model import has_site
 
 
-def collect(machine: Machine, cib: Cib, managed: Mapping[str, list[UnitFacts]]) -> list[str]:
-    """Return these units of this node. Raises errors.Failed.
-
-    managed: the units of each resource. A resource is missing if its units are unknown.
-    """
+def collect(here: Inspection) -> list[str]:
+    """Return these units of this node. Raises errors.Failed."""
+    cib = here.cib
+    managed = here.facts.units  # it lacks a resource whose units are unknown
     resources = in_cluster(cib)
     products = {product for product in resources.values() if len(product.services) > 1}
     if has_site(cib) or not products or not resources.keys() <= managed.keys():
         return []
-    in_use = companions.active_units(machine)
-    for target, names in companions.wanted_units(machine).items():
+    in_use = set(here.unit_lists.active)
+    for target, names in here.unit_lists.wanted.items():
         # The units of bluemind.target stay enabled, because nothing starts that target.
         if not any(target in product.units for product in products):
             in_use.update(names)
-    of_resources = {unit.name for unit in chain.from_iterable(managed.values())}
-    for resource in all_resources(cib):
-        if resource.standard in ("systemd", "service", "lsb"):
-            of_resources.add(resource.type.removesuffix(".service") + ".service")
+    of_resources = {*here.managed_units, *(resource.unit for resource in all_resources(cib))}
     candidates = [name for name in sorted(in_use - of_resources) if _is_service_of(products, name)]
     if not candidates:
         return []
     stray = set()
-    for unit in machine.systemd.units(candidates, timeout=companions.TIMEOUT).values():
+    for unit in here.machine.systemd.units(candidates, timeout=companions.TIMEOUT).values():
         if unit.load == "loaded" and not unit.is_wrapper and unit.name not in of_resources:
             stray.add(unit.name)
     return sorted(stray)

@@ -134,8 +134,8 @@ def unit_patterns(machine: Machine, cib: Cib) -> list[str]:
     recorded = records.services_of_others(machine, "")
     for resource in members(cib):
         product = of_resource(resource)
-        if resource.standard in ("systemd", "service", "lsb"):
-            names.append(f"{resource.type.removesuffix('.service')}.service")
+        if resource.unit:
+            names.append(resource.unit)
         elif resource.agent == contents.SERVICES_AGENT:
             names += _site_units(machine, resource)
         elif product and records.is_active(machine, resource.identifier):

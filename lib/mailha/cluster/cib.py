@@ -278,6 +278,13 @@ class Resource:
         return join_layers([nearest, possible_values(self._cib, defaults, name, agent=self._kind)])
 
     @property
+    def unit(self) -> str:
+        """The unit of a resource that systemd runs, such as systemd:postfix; "" for any other."""
+        if self.standard not in ("systemd", "service", "lsb"):
+            return ""
+        return self.type.removesuffix(".service") + ".service"
+
+    @property
     def is_stopped(self) -> bool:
         """True if the administrator has stopped the resource (target-role)."""
         return any((value or "").lower() == "stopped" for value in self.meta("target-role"))

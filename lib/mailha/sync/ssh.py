@@ -26,6 +26,9 @@ FACTS = "mailha check --facts"
 FILES = "mailha check --files"
 """Reports what this node has of the files that `mailha check` on a peer lists on stdin."""
 
+FACTS_AND_FILES = "mailha check --facts-and-files"
+"""FACTS and FILES in one call, which saves a login and half a second of CPU time."""
+
 VISIT = "mailha drill --visit"
 """Logs in and sends a message, for `mailha drill` on a peer."""
 
@@ -56,11 +59,13 @@ JOIN = "mailha setup --join-task"
 The peer's SSH key is accepted only if its hash is stored in the cluster; see mailha.pair.access.
 """
 
-ALLOWED_COMMANDS = (PUSH, FACTS, FILES, VISIT, RECORD, STATUS, PROBE, ALERT, CREATE_PATHS, JOIN)
+ALLOWED_COMMANDS = (PUSH, FACTS, FILES, FACTS_AND_FILES, VISIT, RECORD, STATUS, PROBE, ALERT,
+                    CREATE_PATHS, JOIN)
 """The commands that may be run with the config-sync key, in addition to replication."""
 
 REPLY_FORMS = {
-    FACTS: '"versions": ', FILES: '"states": ', ALERT: '"failures": ', VISIT: r'^\[\{"',
+    **dict.fromkeys((FACTS, FACTS_AND_FILES), '"versions": '),
+    FILES: '"states": ', ALERT: '"failures": ', VISIT: r'^\[\{"',
     **dict.fromkeys((STATUS, PROBE), r'^\{\s*"format": \d'),
     **dict.fromkeys((RECORD, STANDALONE_RECORD), r'^\["[^"]*", \{')}
 """For each command that prints JSON: a pattern that its reply matches in all releases."""

@@ -15,7 +15,7 @@ from fake_pair.pacemaker import pause_of
 from fake_pair.registry import on, program, replaces
 
 from mailha.check import rules
-from mailha.check.rules import collect as collect_really
+from mailha.check.rules import add_facts as add_facts_really
 from mailha.flow.result import CRITICAL, MESSAGE, OK, SMTP, Outcome
 from mailha.node.space import Space
 
@@ -44,14 +44,15 @@ class Probe:
         return json.dumps(dataclasses.asdict(self._result)).encode()
 
 
-@replaces("mailha.check.rules.collect")
-def collect(machine, cib, node, rows=rules.TABLE):
-    if rows is rules.FOR_STATUS:
-        return collect_really(machine, cib, node, rows)
-    rows = [row for row in rows if row in rules.FOR_STATUS or row.key in REAL_FACTS]
-    facts = collect_really(machine, cib, node, rows)
-    facts.addresses = sorted(machine.sockets.addresses)
-    return dataclasses.replace(facts, **machine.facts)
+@replaces("mailha.check.rules.add_facts")
+def add_facts(here, rows):
+    real_rows = [row for row in rows if row in rules.FOR_STATUS or row.key in REAL_FACTS]
+    add_facts_really(here, real_rows)
+    if rows and rows is not rules.FOR_STATUS:
+        here.facts.addresses = sorted(here.machine.sockets.addresses)
+        for name, value in here.machine.facts.items():
+            assert hasattr(here.facts, name), name
+            setattr(here.facts, name, value)
 
 
 @replaces("mailha.node.space._from_statvfs")

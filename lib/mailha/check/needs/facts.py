@@ -19,6 +19,7 @@ from mailha.findings.finding import Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
 from mailha.services import contents, records
+from mailha.site.packages import PackageReader
 
 
 def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[str]
@@ -40,14 +41,15 @@ def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[st
                       locales=locales.collect(machine, service))
 
 
-def add_site(machine: Machine, cib: Cib, facts: NeedsFacts) -> None:
+def add_site(machine: Machine, cib: Cib, facts: NeedsFacts,
+             packages: PackageReader | None = None) -> None:
     """Add the facts of a pair that moves its whole site. Raises errors.Failed or OSError."""
     site = contents.read(machine)
     if any(unit.listens_on_any([resolver.PORT]) for unit in site.units):
         facts.resolves = None       # the name server moves with the mail
     facts.sudo_accounts = sudo.collect(machine, site)
-    search = paths.PathSearch(machine, site,
-                              [disk.value("directory").rstrip("/") for disk in filesystems(cib)])
+    disks = [disk.value("directory").rstrip("/") for disk in filesystems(cib)]
+    search = paths.PathSearch(machine, site, disks, packages)
     facts.paths = replace(search.named(), changed=search.changed())
     if facts.paths.digests and records.is_active(machine, site.resource(contents.SERVICES)):
         settled = SettledPaths(machine, cib)

@@ -32,7 +32,7 @@ from mailha.node.machine import Machine
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services.contents import Contents
 from mailha.site import places
-from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
+from mailha.site.packages import SITE, PackageReader, kind_of, matcher
 from mailha.site.places import is_within
 from mailha.sync import needed
 from mailha.sync.scanning import LARGEST_FILE
@@ -87,10 +87,16 @@ class PathSearch:
     disks: the mount points of the mail disks. Neither they nor network mounts are accessed.
     """
 
-    def __init__(self, machine: Machine, site: Contents, disks: Sequence[str]) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        site: Contents,
+        disks: Sequence[str],
+        packages: PackageReader | None = None,
+    ) -> None:
         self._machine = machine
         self._site = site
-        self._database = PackageDatabase(machine)
+        self._database = (packages or PackageReader(machine)).read()
         self._selection = select_site(machine, site)
         self._skipped = {*_SKIPPED, *disks, *site.mounts, *places.foreign_mounts(machine)}
         self._skipped.update(site.machine, *site.local.values())
@@ -100,7 +106,8 @@ class PathSearch:
         facts, files = PathFacts(), sources.site_files(self._machine, self._site)
         jobs, seen = sources.job_units(self._site), {file.path for file in files}
         of_jobs = [file for file in files if sources.is_job_file(file.path, jobs)]
-        self._search([file for file in files if file not in of_jobs], seen, facts)
+        others = [file for file in files if not sources.is_job_file(file.path, jobs)]
+        self._search(others, seen, facts)
         self._search(of_jobs, seen, facts)
         facts.of_jobs = [file.path for file in of_jobs]
         for path in facts.needed:
