@@ -6,13 +6,17 @@ from __future__ import annotations
 import mmap
 import os
 import shutil
+import threading
 
 import pytest
+from sync_node import call
 from test_sync_newest import USERS, pair  # noqa: F401
 
-from mailha.sync import freshness, scanning, stamps
+from mailha.node.commands import ChildResult
+from mailha.sync import control, freshness, scanning, stamps
 from mailha.sync.protocol import Refused
 from mailha.sync.replica import IN_STEP
+from mailha.sync.reporting import SyncReport
 
 
 def wait_for_next_ctime(node):
@@ -153,3 +157,36 @@ def test_too_many_paths_are_refused_before_a_file_is_read(pair, compare, monkeyp
     monkeypatch.setattr(scanning.Scanner, "_read", None)
     with pytest.raises(scanning.TooManyPaths, match="at most 60 paths, and /etc/postfix alone"):
         compare()
+
+
+@pytest.mark.parametrize("has_change", [False, True])
+def test_push_sends_the_new_paths_again_only_if_it_has_sent_a_file(
+    pair,  # noqa: F811
+    compare,
+    monkeypatch,
+    has_change,
+):
+    report, events, has_sent_paths = SyncReport(pair.source), [], threading.Event()
+    report.replicas = [pair.replica]
+
+    def run(argv, **options):
+        if "--send-paths" in argv:
+            events.append("paths")
+            has_sent_paths.set()
+        return ChildResult(0)
+
+    def query(machine, resource, request, timeout):
+        if request["do"] != "push":
+            return report.handlers()[request["do"]](request)
+        assert has_sent_paths.wait(60)
+        compare()
+        events.append("files")
+        return report.status()
+
+    monkeypatch.setattr(control, "query", query)
+    pair.alice.machine.children.run = run
+    if has_change:
+        pair.alice.write(USERS, "otto\n")
+    result = call(pair.alice, "push", "config")
+    assert result.code == 0, result.err
+    assert events == ["paths", "files", *(["paths"] if has_change else [])]

@@ -54,6 +54,7 @@ class _Settled(NamedTuple):
     request: SyncRequest
     answer: Mapping[str, Any]
     agreement: str
+    time: float
 
 
 class Replica(threading.Thread):
@@ -169,6 +170,11 @@ class Replica(threading.Thread):
         """True if the peer accepts changes."""
         return self.state in (IN_STEP, BEHIND)
 
+    def settled_since(self) -> float:
+        """Return since when the comparisons have found nothing to do; 0 if the last one has."""
+        settled = self._settled
+        return settled.time if settled else 0.0
+
     def present_state(self) -> str:
         """Return the state, which is IN_STEP only if every known change has arrived."""
         with self._changed:
@@ -260,7 +266,7 @@ class Replica(threading.Thread):
             answer = self._link.compare(request, ANSWER_TIMEOUT)
         self._agree(request, answer)
         if answer.get("is_settled") and (agreement := self._source.agreement()):
-            self._settled = _Settled(request, answer, agreement)
+            self._settled = _Settled(request, answer, agreement, time.monotonic())
         self._process_reply(request, answer)
 
     def _confirm(self, request: SyncRequest, settled: _Settled) -> bool:
