@@ -5,7 +5,7 @@ A part imports only the parts above it in this list. A module also imports only 
 and from those that the package needs. packages/split.py and a test read this list.
 
 mailha-common
-    common      errors, and the decoding of text files
+    common      errors, the decoding of text files, and what a command is doing
     node        this machine: commands, systemd, processes, sockets, files, mounts, disks, packages
     agent       the frame of an OCF agent: loading, parameters, metadata, timeout, exit reason
     cluster     Pacemaker and Corosync: configuration, status, fence devices; fencing-guard
@@ -24,7 +24,7 @@ resource-agents-mailha, which needs mailha-common
     + tasks/__init__.py tasks/*/__init__.py tasks/accept_version/*
     + cli/__init__.py cli/main.py cli/commands.py cli/complete.py cli/boot_delay.py cli/guards.py
     + cli/flush_queue.py cli/here.py cli/mailboxes.py cli/removal.py cli/storage.py cli/sync*
-    + cli/outlines.py console/activity.py
+    + cli/outlines.py
 
 mailha, which needs mailha-common, fence-agents-mailha, resource-agents-mailha
     prove       the simulation of faults, for every Pacemaker cluster

@@ -10,7 +10,7 @@ import sys
 import pytest
 from fake_pair import serving_pair
 
-from mailha.console import activity
+from mailha.common import activity
 from mailha.tasks import unit
 
 PROGRAM = f"""
@@ -18,7 +18,8 @@ import fcntl, os, sys, termios
 sys.path[:0] = {sys.path!r}
 fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 from mailha.cli import main, prove
-from mailha.console import activity, questions
+from mailha.common import activity
+from mailha.console import questions
 
 def wait():
     os.read(int(os.environ["GO"]), 1)

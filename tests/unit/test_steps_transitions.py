@@ -8,8 +8,7 @@ import types
 import pytest
 from scripted_node import ScriptedNode
 
-from mailha.common import errors
-from mailha.console import activity
+from mailha.common import activity, errors
 from mailha.steps import transitions
 
 PENDING_MONITOR = """<lrm_rsc_op id="sync_monitor_30000" operation="monitor" interval="30000"

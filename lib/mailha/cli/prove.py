@@ -11,8 +11,7 @@ import mailha
 from mailha.agent.values import Invalid
 from mailha.cluster.quorum import Quorum
 from mailha.cluster.stonith import COROSYNC
-from mailha.common import errors
-from mailha.console import activity
+from mailha.common import activity, errors
 from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
 from mailha.prove import accepted, faults, junit, proof, reading, report, verdict

@@ -10,8 +10,7 @@ import re
 import time
 
 from mailha.agent.values import Invalid
-from mailha.common import errors
-from mailha.console import activity
+from mailha.common import activity, errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.why import analysis, bmc, incident_text, record

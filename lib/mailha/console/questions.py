@@ -12,8 +12,7 @@ import getpass
 import sys
 from typing import Callable, Iterable, NamedTuple, Sequence, TypeVar
 
-from mailha.common import errors, text_files
-from mailha.console import activity
+from mailha.common import activity, errors, text_files
 from mailha.console.terminal import WIDTH, escape, wrap
 from mailha.node.machine import Machine
 from mailha.pair.node import NodeUnreachable

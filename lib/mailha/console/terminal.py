@@ -14,8 +14,8 @@ import sys
 import textwrap
 from typing import Sequence, TextIO
 
-from mailha.common import errors
-from mailha.console import activity, journal
+from mailha.common import activity, errors
+from mailha.console import journal
 
 WIDTH = 79
 """The width of wrapped text. It is not 80, because some terminals wrap at the last column."""

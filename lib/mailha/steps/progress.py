@@ -13,8 +13,7 @@ import threading
 import time
 from typing import Callable, Iterator
 
-from mailha.common import errors
-from mailha.console import activity
+from mailha.common import activity, errors
 from mailha.pair.node import Node
 
 SHORTEST_PAUSE, LONGEST_PAUSE = 10.0, 60.0

@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 from typing import Callable, Iterable, Sequence
 
-from mailha.console import activity
+from mailha.common import activity
 from mailha.pair.node import CommandFailed
 from mailha.steps import progress
 from mailha.steps.interruptions import Uninterrupted

@@ -15,8 +15,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.cluster import status
 from mailha.cluster.probes import PENDING
-from mailha.common import errors
-from mailha.console import activity
+from mailha.common import activity, errors
 from mailha.pair.node import Node
 from mailha.prove import scheduler
 from mailha.prove.scheduler import FENCE_OPERATION

@@ -7,8 +7,7 @@ from typing import Collection
 
 from mailha.check import safety
 from mailha.cluster import resuming
-from mailha.common import errors
-from mailha.console import activity
+from mailha.common import activity, errors
 from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness, rules_out_takeover

@@ -28,8 +28,7 @@ from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.cluster import cib, constraints, pacemaker
 from mailha.cluster.pacemaker import Status
-from mailha.common import errors
-from mailha.console import activity
+from mailha.common import activity, errors
 from mailha.node import mounts
 from mailha.node.commands import ChildResult
 from mailha.node.libc import memory_file

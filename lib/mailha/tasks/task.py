@@ -15,8 +15,8 @@ import argparse
 import os
 from typing import Callable, Collection, Iterable, Iterator, NamedTuple, Sequence
 
-from mailha.common import errors
-from mailha.console import activity, questions, status_screen
+from mailha.common import activity, errors
+from mailha.console import questions, status_screen
 from mailha.console.terminal import Terminal
 from mailha.flow import probe  # noqa: F401  (load it before an update replaces the library)
 from mailha.flow.result import UNKNOWN

@@ -19,8 +19,8 @@ from typing import Callable, Iterable, Iterator, NoReturn, Sequence
 from mailha.agent import internal_error
 from mailha.cluster import pacemaker
 from mailha.cluster.pacemaker import TASK
-from mailha.common import errors
-from mailha.console import activity, journal
+from mailha.common import activity, errors
+from mailha.console import journal
 from mailha.node import documents
 from mailha.node.files import lock_holder
 from mailha.node.machine import Machine
