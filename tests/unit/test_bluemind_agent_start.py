@@ -165,6 +165,30 @@ def test_core_in_state_not_installed_is_refused(mailnode: Node) -> None:
     mailnode.stops()
 
 
+@pytest.mark.parametrize("name, port, text", [
+    ("imap", 1143, "imap {\n  proxy-protocol = true\n}\n"),
+    ("imap", 1143, 'imap { "proxy-protocol": on }'),
+    ("pop3", 1110, "pop3.proxy-protocol=yes")])
+def test_core_that_expects_the_proxy_protocol_starts_and_is_healthy(
+        make_bluemind: Make, name: str, port: int, text: str) -> None:
+    """It sends its banner only after a proxy's header (ImapVerticle, Pop3Verticle)."""
+    node = make_bluemind("5.1")
+    node.machine.files.put(f"/etc/bm/{name}.conf", text.encode())
+    node.script("core", port).mode = "unresponsive"
+    assert node.started().monitor(10).code == 0
+
+
+@pytest.mark.parametrize("path, text", [
+    ("imap.conf", "imap.proxy-protocol = false"), ("imap.conf", "# imap.proxy-protocol = true"),
+    ("imap.conf", "// imap.proxy-protocol = true"), ("pop3.conf", "pop3.proxy-protocol = true")])
+def test_imap_without_the_proxy_protocol_must_send_its_banner(
+        make_bluemind: Make, path: str, text: str) -> None:
+    node = make_bluemind("5.1")
+    node.machine.files.put(f"/etc/bm/{path}", text.encode())
+    node.script("core", 1143).mode = "unresponsive"
+    assert node.start(timeout=60).code == 1
+
+
 def test_core_that_keeps_starting_fails_with_its_state(mailnode: Node) -> None:
     mailnode.state = "STARTING"
     answer = mailnode.start(timeout=60)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The installed version of BlueMind, and the addresses in /etc/bm/bm.ini.
+"""The installed version of BlueMind, the addresses in /etc/bm/bm.ini, and the PROXY protocol.
 
 bm.ini is the same on both nodes, and bm-core binds to "host" and "hz-member-address"
 (ClusterNode.memberAddress). Each of these must therefore be the floating address or loopback.
@@ -21,6 +21,8 @@ NAME = "bm.ini"
 ADDRESS_KEYS = ("host", "hz-member-address")
 
 _SETTING = re.compile(r"([^\s=:]+)\s*[=:]?\s*(.*)")
+# The files are in the format HOCON, in which a comment begins with "#" or "//".
+_PROXY_PROTOCOL = re.compile(r'(?m)^[^#/\n]*proxy-protocol"?\s*[=:]\s*"?(true|yes|on)\b')
 # dpkg writes this file when it has unpacked the package, so its mtime is the time of unpacking.
 _PACKAGE_LIST = f"/var/lib/dpkg/info/{PACKAGE}.list"
 
@@ -54,6 +56,15 @@ def unpacked_at(machine: Machine, timeout: float) -> float | None:
         return None
     lines = output.split()
     return float(lines[-1]) if lines and lines[-1].isdigit() and len(lines[-1]) < 12 else None
+
+
+def protocols_behind_proxy(machine: Machine, directory: str) -> tuple[str, ...]:
+    """Return the protocols for which BlueMind 5 sends a banner only after a proxy's header.
+
+    directory: the one with imap.conf and pop3.conf (ImapVerticle.java, Pop3Verticle.java).
+    """
+    return tuple(protocol for protocol in ("imap", "pop3")
+                 if _PROXY_PROTOCOL.search(machine.files.text(f"{directory}/{protocol}.conf")))
 
 
 class BmIni:

@@ -10,7 +10,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.products.bluemind import group as bluemind_group
-from mailha.products.bluemind import monitor, profile, state, units
+from mailha.products.bluemind import configuration, monitor, profile, state, units
 from mailha.products.bluemind.validation import BlueMindValidation
 from mailha.products.cyrus import damaged_mailboxes
 from mailha.products.postfix import busy
@@ -134,6 +134,8 @@ class BlueMind(MailServer):
         set bm-core to a state such as MAINTENANCE, the protocols that BlueMind refuses are skipped.
         """
         machine = self.machine
+        behind_proxy = configuration.protocols_behind_proxy(
+            machine, self.call.parameters["config_dir"])
         skipped_protocols: tuple[str, ...] = ()
         if service.name == profile.CORE:
             self._core_state = state.query(machine, timeout)
@@ -146,7 +148,7 @@ class BlueMind(MailServer):
         elif self._core_state in state.ADMINISTRATIVE:
             skipped_protocols = monitor.REFUSED_UNLESS_RUNNING
         try:
-            self.require_banners(service, timeout, skipped_protocols)
+            self.require_banners(service, timeout, skipped_protocols + behind_proxy)
         except BadBanner:
             if service.name == profile.CORE or skipped_protocols:
                 raise

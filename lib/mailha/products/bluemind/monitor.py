@@ -99,7 +99,8 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health],
     core_state = _current_state(machine, call)
     skipped_protocols = REFUSED_UNLESS_RUNNING if core_state not in ("", state.RUNNING) else ()
     services = [status.service for status in states if status.is_ready]
-    responses = Responses(call, machine, group, find_cause, skipped_protocols)
+    behind_proxy = configuration.protocols_behind_proxy(machine, call.parameters["config_dir"])
+    responses = Responses(call, machine, group, find_cause, skipped_protocols + behind_proxy)
     responses.read(services)
     responses.investigate()
     failures = responses.failures
