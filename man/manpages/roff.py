@@ -19,7 +19,7 @@ _BELOW_ITEM = "#" + 14 * " "
 
 _BLANK_OR_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\ | """)
 
-PLACEHOLDER = re.compile(r"\b(?!STONITH\b|IPMI\b|NOT_INSTALLED\b)[A-Z]{3,}\b")
+PLACEHOLDER = re.compile(r"\b(?!STONITH\b|IPMI\b|NOT_INSTALLED\b|UPGRADE\b)[A-Z]{3,}\b")
 """Matches a placeholder in a message."""
 
 PLACEHOLDER_OR_TEXT = re.compile(rf"{PLACEHOLDER.pattern}|(?:(?!{PLACEHOLDER.pattern}).)+")

@@ -97,6 +97,14 @@ def test_administrative_state_degrades_without_restart(mailnode: Node) -> None:
         assert mailnode.start().code == 0
 
 
+def test_state_upgrade_is_not_blamed_on_an_administrator(mailnode: Node) -> None:
+    """bm-core enters it by itself, also on an empty or older database (StartingState)."""
+    mailnode.started().state = "UPGRADE"
+    answer = mailnode.monitor()
+    assert "an administrator has set" not in answer.reason
+    assert "database" in answer.reason and "setup wizard" in answer.log
+
+
 def test_other_core_states_fail(mailnode: Node) -> None:
     mailnode.started()
     for state in ("STOPPING", "NOT_INSTALLED", "UNKNOWN"):

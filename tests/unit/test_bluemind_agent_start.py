@@ -157,11 +157,11 @@ def test_start_waits_for_core_state_running(mailnode: Node) -> None:
 
 
 def test_core_in_state_not_installed_is_refused(mailnode: Node) -> None:
-    """The database is empty or the wrong one, because bm-core.tok was checked before."""
+    """bm-core has this state only without its token. An empty database causes UPGRADE."""
     mailnode.state = "NOT_INSTALLED"
     answer = mailnode.start()
     assert answer.code == 5 and answer.seconds < 20.0
-    assert "NOT_INSTALLED" in answer.reason and "mcast.id" in answer.reason
+    assert "NOT_INSTALLED" in answer.reason and "/etc/bm/bm-core.tok" in answer.reason
     mailnode.stops()
 
 

@@ -91,7 +91,7 @@ ocf:mailha:fencing-guard, the Filesystem resources for the shared directories, t
 for the address in bm.ini, and ocf:mailha:cyrus-storage.
 
 start starts the units in dependency order, and returns when every service is ready. It never starts
-bluemind.target. If an administrator has set bm-core to UPGRADE, MAINTENANCE, CLONING or DEMOTED,
+bluemind.target. If bm-core is in the state UPGRADE, MAINTENANCE, CLONING or DEMOTED,
 start succeeds with a warning. It refuses to start if STONITH does not work, if a disk or the
 address is missing, if bm.ini, bm-core.tok or mcast.id is missing, if the node is a clone in
 BlueMind's own replication, or if the software is older than the data. Each newer version needs

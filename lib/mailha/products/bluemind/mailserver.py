@@ -130,8 +130,8 @@ class BlueMind(MailServer):
     def check_ready(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed if the service is not ready yet.
 
-        This checks the state of bm-core and the banners of all services. While an administrator has
-        set bm-core to a state such as MAINTENANCE, the protocols that BlueMind refuses are skipped.
+        This checks the state of bm-core and the banners of all services. While bm-core is in a
+        state such as MAINTENANCE, the protocols that BlueMind refuses are skipped.
         """
         machine = self.machine
         behind_proxy = configuration.protocols_behind_proxy(
@@ -175,10 +175,9 @@ class BlueMind(MailServer):
             self._not_installed_since = now
         if now - self._not_installed_since >= _NOT_INSTALLED_TIMEOUT:
             raise errors.for_the_data(errors.NotAllowedHere(
-                "bm-core reports that it is not installed (state NOT_INSTALLED): its database "
-                "has no record of this installation, and any visitor could create a new one",
-                remedy=f"compare {self.call.parameters['config_dir']}/mcast.id with the file on "
-                       "the last active node, and check which database bm-core uses"))
+                "bm-core reports that it is not installed (state NOT_INSTALLED): it lacks "
+                "/etc/bm/bm-core.tok, and any visitor could initialise its database",
+                remedy="copy that file from the last active node, with its owner and mode"))
 
     def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last log message of a dead service, or why systemd did not start it."""

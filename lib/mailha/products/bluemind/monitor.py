@@ -22,7 +22,7 @@ from mailha.services.responses import Responses
 from mailha.services.service import Group, Service
 
 REFUSED_UNLESS_RUNNING = ("imap", "pop3", "lmtp", "sieve", "ping", "http")
-"""Protocols that BlueMind refuses or ignores in every state except RUNNING."""
+"""Protocols that BlueMind may refuse or ignore in every state except RUNNING."""
 # With this many processes, a Cyrus that sends no banner is assumed to have reached maxchild.
 BUSY_PROCESS_COUNT = 10
 # The timeout for querying the state of bm-core: in seconds, and as a fraction of the remaining
@@ -83,6 +83,12 @@ def _require_state(call: Call, machine: Machine, core: Service) -> str:
 
 def administrative_state_error(core_state: str) -> errors.Degraded:
     """Return the error for an administrative state."""
+    if core_state == state.UPGRADE:
+        return errors.Degraded(
+            "bm-core is in the state UPGRADE until its database has the same version: mail is "
+            "delayed",
+            remedy="after an update, finish BlueMind's setup wizard; otherwise check that "
+                   "PostgreSQL has the right data; the cluster does not intervene")
     return errors.Degraded(
         f"an administrator has set bm-core to the state {core_state}: mail is delayed",
         remedy="finish the operation in BlueMind's administration; the cluster does not intervene")

@@ -22,9 +22,11 @@ from mailha.services.service import Service
 RUNNING = "RUNNING"
 STARTING = "STARTING"
 NOT_INSTALLED = "NOT_INSTALLED"
-"""bm-core does not find its installation in the database, and lets any visitor create one."""
-ADMINISTRATIVE = ("UPGRADE", "MAINTENANCE", "CLONING", "DEMOTED")
-"""The states that an administrator sets with a wizard, which needs bm-core to be running. The
+"""bm-core has no bm-core.tok, and lets any visitor initialise its database (StartingState.java)."""
+UPGRADE = "UPGRADE"
+"""bm-core enters this state at its start, if its database has another version or none."""
+ADMINISTRATIVE = (UPGRADE, "MAINTENANCE", "CLONING", "DEMOTED")
+"""The states that an administrator ends with a wizard, which needs bm-core to be running. The
 remaining states, STOPPING and UNKNOWN, are not tolerated.
 """
 
