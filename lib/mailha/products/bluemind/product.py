@@ -104,7 +104,7 @@ PRODUCT = BluemindProduct(
     files=[f"{profile.CONFIGURATION_DIRECTORY}/{name}" for name in profile.FILES],
     directories=(profile.DOCUMENTS, profile.CYRUS_SPOOL, profile.POSTGRESQL_DATA),
     resource="bluemind_services", version_service=profile.CORE, contains=("Cyrus", "Postfix"),
-    upgrades_at_each_build=True,    # bm-core compares its whole version with the database's
+    upgrades_at_each_build=profile.UPGRADES_AT_EACH_BUILD,
     other_units=("postfix*.service", "nginx.service", "postgresql*.service"),
     prepares=(profile.FIREWALL, profile.PIMP),
     new_user="in the administration console, https://{address}/adminconsole/, as before.")

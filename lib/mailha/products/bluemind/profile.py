@@ -26,6 +26,8 @@ PIMP = "bm-pimp.service"
 FIREWALL = "bm-iptables.service"
 CORE = "core"
 STATE_PORT = 8090
+UPGRADES_AT_EACH_BUILD = True
+"""bm-core compares its whole version with the database's (InstallationService.getVersion)."""
 MIN_UPTIME = 2.0
 """Seconds that a service without a banner must run to count as ready. A misconfigured JVM exits
 within that time.

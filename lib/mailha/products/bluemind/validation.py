@@ -70,7 +70,8 @@ class BlueMindValidation(Validation):
         if self.version is None or all(entry.name != profile.CORE for entry in group.services):
             return None
         return VersionCheck(self._call, self._machine, self.version, product="BlueMind",
-                            software=profile.SOFTWARE, for_each_build=True)
+                            software=profile.SOFTWARE,
+                            for_each_build=profile.UPGRADES_AT_EACH_BUILD)
 
     def package(self, name: str) -> str:
         """Return the package for a service. It has the same name as the unit."""
