@@ -142,7 +142,7 @@ _SERVICES = mark_individual_restarts((
     Service("keycloak", "bm-keycloak.service", since=(5, 0), needs=("postgresql",),
             listens=_listening_on("tcp", 8099)),
     Service("xivobridge", "bm-xivobridge.service", since=(4, 0), optional=True,
-            needs=_NEEDS_CORE, main="net.bluemind.xivo"),
+            needs=_NEEDS_CORE, main="net.bluemind.xivo.bridge.xivobridge"),
     Service("php-fpm", "bm-php-fpm.service", optional=True, needs=_NEEDS_CORE),
     # With /etc/nginx/bm-nginx-use-proxy-protocol, port 443 disconnects a client that is no proxy.
     Service("nginx", "bm-nginx.service", other_units=("nginx.service",),
