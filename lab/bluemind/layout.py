@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The configuration files of a node, with the same settings as those that BlueMind writes."""
+"""The configuration files of a node, with those settings of BlueMind that concern a cluster.
+
+The files in /etc/bm are read by BmIni, Token, InstallationId and DataLocation.
+"""
 
 from __future__ import annotations
 
 from typing import Dict, NamedTuple, Tuple
 
-from bluemind.releases import Release
+from bluemind.releases import TARGET, Release
 
 DATA = ("spool/bm-docs", "spool/bm-elasticsearch", "spool/bm-hsm", "spool/bm-hollowed",
         "spool/bm-mapi", "spool/bm-filehosting", "spool/cyrus", "spool/postfix", "spool/sieve",
@@ -72,7 +75,10 @@ def _ini(address: str) -> str:
 
 
 def _firewall(address: str) -> str:
-    """Return the script that bm-core writes. As the real one does, it hides each failure."""
+    """Return the script that bm-core writes from its template bm-iptables.
+
+    As the real one does, it hides each failure. It has the TCP ports of 4.9 and of 5.x.
+    """
     return f"""\
 #!/bin/sh
 # Written by mailha's lab in place of BlueMind.
@@ -81,7 +87,8 @@ rule -D INPUT -j bmhosts
 for chain in bmhosts bmports; do rule -F $chain; rule -X $chain; done
 [ "$1" != stop ] || exit 0
 rule -N bmhosts; rule -N bmports
-for port in 24 1110 1143 2000 2400 2500:2502 5432 5701:5715 8080:8099 9200 9300 11211; do
+for port in 24 81 1110 1143 2000 2400 2500 2501 2502 5001 5280 5290 5432 5701 5702:5715 8022 \\
+    8079 8080 8082 8084 8086 8087 8090 8091 8099 8888 9092 9200 9300 11211; do
     rule -A bmports -p tcp --dport $port -j DROP
 done
 rule -A bmhosts -i lo -j ACCEPT
@@ -93,10 +100,17 @@ exit 0
 
 
 def _main_cf(release: Release) -> str:
+    """Return the lab's form of the template main.cf.
+
+    BlueMind writes the name of its first server into it (PostfixService). Postfix needs bm-ysnp on
+    25250 and bm-milter on 2500 and 25251. The tables are the lab's own: the real ones are of type
+    hash, and name the server's registered address for LMTP (TransportMap).
+    """
+    rewrites = release.manner == TARGET
     return f"""\
 # Written by mailha's lab in place of BlueMind.
 compatibility_level = 3.5
-myhostname = mail.{DOMAIN}
+myhostname = alice.{DOMAIN}
 mydestination =
 inet_protocols = ipv4
 alias_maps =
@@ -107,7 +121,9 @@ virtual_mailbox_domains = {DOMAIN}
 virtual_mailbox_maps = texthash:/etc/postfix/mailboxes
 virtual_transport = lmtp:inet:127.0.0.1:2400
 smtpd_milters = inet:127.0.0.1:2500
-milter_default_action = tempfail
+non_smtpd_milters = inet:127.0.0.1:2500
+smtpd_sender_restrictions = check_sender_access tcp:127.0.0.1:25250
+recipient_canonical_maps = {"tcp:127.0.0.1:25251" if rewrites else ""}
 # A laboratory has no patience.
 queue_run_delay = 2s
 minimal_backoff_time = 2s
@@ -115,12 +131,14 @@ maximal_backoff_time = 4s
 """
 
 
+# The paths are those of CyrusPartitions.
 _PARTITIONS = """\
 partition-bmexample: /var/spool/cyrus/data/bm
 metapartition-bmexample: /var/spool/cyrus/meta/bm
 archivepartition-bmexample: /var/spool/bm-hsm/cyrus-archives/bm
 """
 
+# Guess: imapd.conf belongs to bm-cyrus-imapd. bm-core writes the two files that it includes.
 _IMAPD = """\
 # Written by mailha's lab in place of BlueMind.
 configdirectory: /var/lib/cyrus
@@ -148,6 +166,7 @@ notifysocket: /run/cyrus/socket/notify
 syslog_prefix: cyrus
 """
 
+# The ports are those of the template backend.cyrus.conf.
 _CYRUS = """\
 # Written by mailha's lab in place of BlueMind.
 START {
@@ -166,6 +185,7 @@ EVENTS {
 }
 """
 
+# After bluemind-vhosts.conf, bm-mail-proxy.conf and bm-http-auth.conf, without POP and IMAP's TLS.
 _NGINX = """\
 # Written by mailha's lab in place of BlueMind.
 user www-data;
@@ -185,8 +205,7 @@ http {
     }
 }
 mail {
-    # bm-hps knows on which server a mailbox is.
-    auth_http 127.0.0.1:8079/location/host/mail/imap;
+    auth_http 127.0.0.1:8090/nginx;
     proxy_pass_error_message on;
     server { listen 143; protocol imap; imap_capabilities IMAP4rev1; }
 }

@@ -178,8 +178,8 @@ class Provision:
         packages.write_trees(trees / release.version, release, release.version,
                              packages.names(release), postgresql)
         for version in release.successors():
-            packages.write_trees(trees / version, release, version, [
-                name for name in packages.UPDATED if name in packages.names(release)], postgresql)
+            packages.write_trees(trees / version, release, version,
+                                 packages.updated_names(release), postgresql)
 
 
 def _remove_leftovers() -> None:

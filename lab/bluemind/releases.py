@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The services of each BlueMind release, their order, and the settings of their units."""
+"""The services of each BlueMind release, their order, and the settings of their units.
+
+The classes are the "appid" of packaging/*/launcher, the settings those of
+packaging/*/debian/*.service, and the services of a release those of 10-bluemind.preset.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ class Service:
 
     name: the name of its unit and of its package.
     main: its Java class, as in the command line.
-    after: units that systemd starts before it.
+    after: units that systemd starts before it, since 4.2.
     start_limit: in 5.x, systemd gives up after this many crashes in half a minute.
     account: its user and group.
     oneshot: it exits after its work, and then counts as active.
@@ -30,32 +34,40 @@ class Service:
 
 
 _ALL = {service.name: service for service in (
-    Service("bm-pimp", "net.bluemind.pimp", oneshot=True),
-    Service("bm-elasticsearch", "org.elasticsearch.bootstrap.Elasticsearch"),
+    Service("bm-pimp", "net.bluemind.pimp.pimpmyram", oneshot=True),
     Service("bm-node", "net.bluemind.node.server.nodelauncher", ("bm-pimp",)),
     Service("bm-locator", "net.bluemind.locator.app", ("postgresql",)),
-    Service("bm-mq", "net.bluemind.hornetq.mqsrv"),
     Service("bm-core", "net.bluemind.application.launcher.coreLauncher",
-            ("bm-node", "postgresql", "bm-postgresql")),
+            ("bm-node", "postgresql", "bm-kafka-broker")),
     Service("bm-ysnp", "net.bluemind.ysnp.ysnp", ("bm-core",), start_limit=3),
     Service("bm-milter", "net.bluemind.milter.milter", ("bm-ysnp",)),
     Service("bm-lmtpd", "net.bluemind.lmtp.id1", ("bm-ysnp",)),
     Service("bm-hps", "net.bluemind.proxy.http.launcher.hpslauncher", ("bm-core",)),
     Service("bm-webserver", "net.bluemind.webmodules.launcher.webLauncher", ("bm-node",)),
     Service("bm-eas", "net.bluemind.eas.push", ("bm-core",)),
-    Service("bm-mapi", "exchange.http", ("bm-core",)),
     Service("bm-tika", "net.bluemind.tika.server.tika", ("bm-pimp",)),
     Service("bm-xmpp", "net.bluemind.xmpp.server.launcher.tigase", ("bm-core",)),
-    Service("bm-ips", "net.bluemind.ips.vertx.ips", ("bm-core",)),
     Service("bm-sds-proxy", "net.bluemind.sds.proxy.launcher.sds-proxy", ("bm-core",),
             account=("cyrus", "mail")),
+    Service("bm-xivobridge", "net.bluemind.xivo.bridge.xivobridge", ("bm-core",)),
+    # The units of the following are guesses.
+    Service("bm-elasticsearch", "org.elasticsearch.bootstrap.Elasticsearch"),
+    Service("bm-mq", "net.bluemind.hornetq.mqsrv"),
+    Service("bm-mapi", "exchange.http", ("bm-core",)),
+    Service("bm-ips", "net.bluemind.ips.vertx.ips", ("bm-core",)),
     Service("bm-php-fpm", "php-fpm: master process"),
     Service("bm-keycloak", "org.keycloak.quarkus"),
-    Service("bm-xivobridge", "net.bluemind.xivo", ("bm-core",)),
     Service("bm-keydb", "keydb-server"),
     Service("bm-kafka-zookeeper", "org.apache.zookeeper"),
     Service("bm-kafka-broker", "kafka.Kafka", ("bm-kafka-zookeeper",)),
 )}
+
+_AFTER_IN_4_1 = {
+    "bm-core": ("bm-node", "postgresql"), "bm-node": (), "bm-locator": ("postgresql",),
+    "bm-tika": ("bm-locator",), "bm-elasticsearch": ("bm-locator",),
+    "bm-lmtpd": ("bm-core", "bm-locator", "bm-milter"),
+    **dict.fromkeys(("bm-ysnp", "bm-milter", "bm-hps", "bm-eas", "bm-webserver", "bm-xmpp"),
+                    ("bm-core", "bm-locator"))}
 
 COMPANIONS = {"bm-telegraf": "telegraf", "bm-influxdb": "influxdb", "bm-kapacitor": "kapacitor",
               "bm-chronograf": "chronograf", "memcached": "memcached",
@@ -81,13 +93,28 @@ class Release:
 
     @property
     def services(self) -> List[Service]:
-        """Its Java services, in the order in which bmctl starts them."""
+        """Its Java services."""
         return [_ALL[name] for name in self.names]
+
+    def after(self, service: Service) -> List[str]:
+        """Return the units that systemd starts before a service."""
+        names = service.after
+        if self.manner == UNITS:
+            names = _AFTER_IN_4_1.get(service.name, names)
+        return [name for name in names if name in (*self.names, "postgresql")]
 
     @property
     def restarts(self) -> bool:
-        """True if systemd restarts a crashed service by itself."""
+        """True if systemd restarts each crashed service by itself."""
         return self.version.startswith("5.")
+
+    def restart(self, service: Service) -> str:
+        """Return the setting Restart= of a service."""
+        if service.name == "bm-tika" and self.manner == UNITS:
+            return "on-watchdog"
+        if service.name in ("bm-tika", "bm-sds-proxy"):
+            return "on-abnormal"
+        return "on-failure" if self.restarts else "no"
 
     @property
     def core_start_seconds(self) -> int:

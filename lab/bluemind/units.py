@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The units and init scripts of each release."""
+"""The units and init scripts of each release.
+
+Those of the Java services follow packaging/*/debian/*.service, and bluemind.target and bm-iptables
+the package bm-conf. All others are guesses.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +14,9 @@ JAVA = "/usr/lib/jvm/bm-jdk/bin/java"
 PROGRAM = "/usr/lib/bluemind-standin/run"
 FIREWALL = "/etc/init.d/bm-iptables"
 UPGRADE_MARKER = "/etc/bm/pg.need.postupgrade"
+"""Repack only looks for this file. What writes and removes it is not public."""
+
+_WORKING_DIRECTORIES = {"bm-sds-proxy": "/var/spool/cyrus"}
 
 RUN = '''\
 # SPDX-License-Identifier: GPL-2.0-or-later
@@ -40,15 +47,18 @@ def command(service: Service) -> str:
 def unit(release: Release, service: Service) -> str:
     """Return the unit of a Java service, of a release that has units."""
     target = release.manner == TARGET
-    after = " ".join(f"{name}.service" for name in service.after
-                     if name in (*release.names, "postgresql", release.database))
+    after = [f"{name}.service" for name in release.after(service)]
+    after += [] if target else ["network-online.target"]
     seconds = {"bm-core": release.core_start_seconds}.get(service.name, 90)
     lines = ["[Unit]", f"Description={service.name} (stand-in of mailha's lab)",
-             f"After=network-online.target {after}".rstrip(),
-             f"ConditionPathExists=!/etc/bm/{service.name}.disabled"]
+             f"After={' '.join(after)}"]
+    if not service.oneshot:
+        lines += [f"ConditionPathExists=!/etc/bm/{service.name}.disabled"]
+    if target and service.name == "bm-core":
+        lines += ["Wants=bm-kafka-broker.service"]
     lines += ["PartOf=bluemind.target"] if target else []
     lines += [f"StartLimitIntervalSec=30\nStartLimitBurst={service.start_limit}"
-              ] if release.restarts else []
+              ] if release.restarts and not service.oneshot else []
     if service.oneshot:
         lines += ["[Service]", "Type=oneshot", "RemainAfterExit=yes", "TimeoutStartSec=1h",
                   "ExecStart=/bin/true"]
@@ -56,8 +66,9 @@ def unit(release: Release, service: Service) -> str:
         # It is Type=notify without PIDFile=. BlueMind's units pass the PID file in argv[1].
         lines += ["[Service]", "Type=notify", f"TimeoutStartSec={seconds}s",
                   f"ExecStart={command(service)} /run/{service.name}.pid",
-                  "SuccessExitStatus=129 143"]
-        lines += ["Restart=on-failure", "OOMPolicy=kill"] if release.restarts else []
+                  "SuccessExitStatus=129 143", f"Restart={release.restart(service)}",
+                  f"WorkingDirectory={_WORKING_DIRECTORIES.get(service.name, '/var/log')}"]
+        lines += ["OOMPolicy=kill"] if release.restarts else []
     if service.account != ("root", "root"):
         lines += ["User={}\nGroup={}".format(*service.account),
                   f"ExecStartPre=+/usr/bin/install -o {service.account[0]} /dev/null "
@@ -143,7 +154,8 @@ def helper(release: Release, name: str) -> str:
     """Return one of Release.helpers. Only the shape of bm-iptables is known."""
     settings = {
         "bm-iptables": f"ExecStart={FIREWALL} start\nExecStop={FIREWALL} stop\n[Unit]\n"
-                       "After=firewalld.service bluemind.target\nPartOf=firewalld.service",
+                       "After=firewalld.service bluemind.target\nPartOf=firewalld.service\n"
+                       "[Install]\nWantedBy=firewalld.service",
         "bm-postgresql": "ExecStart=/bin/systemctl start postgresql\n"
                          "ExecStop=/bin/systemctl stop --no-block postgresql",
         "bm-postgresql-postupgrade": f"ExecStart=/bin/rm {UPGRADE_MARKER}\n[Unit]\n"

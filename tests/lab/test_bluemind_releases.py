@@ -134,7 +134,7 @@ def test_spool_of_bluemind_5_is_synchronous(serving: BlueMindNode) -> None:
     """test_kopano_attachments shows the effect of the flag at a power cut."""
     serving.lab.execute("five", ["python3", "-", USERS[0].email], timeout=60,
                         input=DELIVER.replace(", 24,", ", 2400,"))
-    flags = serving.sh("lsattr /var/spool/cyrus/data/by_hash | cut -d ' ' -f 1").split()
+    flags = serving.sh("lsattr /var/spool/cyrus/data/by_hash/*/*/* | cut -d ' ' -f 1").split()
     assert flags and all("S" in attributes for attributes in flags)
 
 

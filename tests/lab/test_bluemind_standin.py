@@ -13,7 +13,8 @@ import pytest
 from bluemind_nodes import Node
 from waiting import wait_for
 
-from bluemind.layout import DATA
+from bluemind.layout import DATA, USERS
+from bluemind.standin import core, installed
 
 pytestmark = pytest.mark.tools
 
@@ -92,6 +93,50 @@ def test_writes_below_mount_points_without_its_disk(node: Node) -> None:
     wait_for("its files", lambda: node.sh("ls /var/spool/bm-docs /var/spool/bm-hollowed"))
     node.sh("systemctl stop bm-core bm-ysnp; rm -rf "
             + " ".join(f"/var/{name}/*" for name in DATA if "bm-" in name))
+
+
+def test_bmctl_status_fails_for_services_that_run_without_the_target(node: Node) -> None:
+    start_all(node)
+    node.sh("systemctl is-active bm-core && ! bmctl status")
+
+
+SMTP = """
+import smtplib, sys
+client = smtplib.SMTP("127.0.0.1")
+client.ehlo()
+client.mail("a@example.org")
+print(client.rcpt(sys.argv[1])[0])
+"""
+
+
+@pytest.mark.parametrize("node", ["five"], indirect=True)
+def test_postfix_defers_mail_until_the_database_has_the_new_build(node: Node) -> None:
+    def reply() -> int:
+        return int(node.lab.execute(node.name, ["python3", "-", USERS[0].email], input=SMTP,
+                                    timeout=60).stdout)
+
+    start_all(node)
+    assert reply() == 250
+    node.sh(f"echo 5.0.0 >{installed.SCHEMA}")
+    assert node.state() == "CORE_STATE_RUNNING"
+    node.sh("systemctl restart bm-core")
+    wait_for("the state UPGRADE", lambda: node.state() == "CORE_STATE_UPGRADE")
+    assert reply() == 450
+    for request in ("_upgrade", "version"):
+        node.sh(f"curl -sf -X POST http://127.0.0.1:{core.STATE_PORT}{core.API}/{request}")
+    assert reply() == 250
+
+
+SEND = "printf 'Subject: by way of nginx\\n\\nx\\n' | sendmail {0}"
+SEARCH = "curl -s --user {0}:{1} 'imap://127.0.0.1/INBOX?SUBJECT%20nginx'"
+
+
+@pytest.mark.parametrize("node", ["target", "five"], indirect=True)
+def test_local_mail_is_read_through_the_proxy(node: Node) -> None:
+    start_all(node)
+    node.sh(SEND.format(*USERS[2]))
+    wait_for("the message", lambda: "* SEARCH 1" in node.sh(SEARCH.format(*USERS[2]), check=False))
+    assert node.sh(SEARCH.format(USERS[2].email, "wrong"), check=False) == ""
 
 
 def test_package_update_starts_bluemind(node: Node) -> None:

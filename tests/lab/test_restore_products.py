@@ -36,11 +36,7 @@ sed -i 's/^sasl_pwcheck_method:.*/& saslauthd/; $a admins: cyrus' /etc/imapd.con
 
 BLUEMIND_REPOSITORY = f"""
 cd /{packages.CACHE}/$(cat /usr/share/bm-core/version)
-for deb in *.deb; do
-    dpkg-deb --field $deb
-    printf '%s\\n' "Filename: ./$deb" "Size: $(stat -c %s $deb)" \\
-        "SHA256: $(sha256sum $deb | cut -c -64)" ''
-done >Packages
+{packages.INDEX}
 : >/etc/apt/sources.list
 echo "deb [trusted=yes] file:$PWD ./" >/etc/apt/sources.list.d/bm.list
 """

@@ -12,9 +12,11 @@ import threading
 
 import pytest
 from bluemind.releases import RELEASES
-from bluemind.standin import talks
+from bluemind.standin import installed, mail, talks
 from kopano.standin import lmtp
 
+from mailha.flow import mailbox
+from mailha.flow.clients import ImapClient
 from mailha.products.bluemind import profile
 
 
@@ -65,6 +67,30 @@ def test_bluemind_milter_accepts_everything():
     negotiated, answer = answers(talks.milter, offer, struct.pack("!Ic", 1, b"E"))
     assert negotiated[4:5] == b"O" and len(negotiated) == 17
     assert answer == struct.pack("!Ic", 1, b"c")
+
+
+def serve_once(listener, talk):
+    with listener.accept()[0] as connection:
+        talk(connection)
+
+
+def test_bluemind_5_delivers_to_an_inbox_that_mailha_can_read(tmp_path, monkeypatch):
+    monkeypatch.setattr(mail, "BODIES", str(tmp_path / "bodies"))
+    monkeypatch.setattr(mail, "INBOXES", str(tmp_path / "inboxes"))
+    monkeypatch.setattr(installed, "users", lambda: {"anna@example.com": "secret"})
+    replies = answers(mail.lmtp, b"", b"RCPT TO:<ben@example.com>\r\n",
+                      b"RCPT TO:<anna@example.com>\r\n", b"DATA\r\n",
+                      b"Subject: a\r\n\r\n..b\r\n.\r\n")
+    assert [reply[:3] for reply in replies] == [b"220", b"550", b"250", b"354", b"250"]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve_once, args=(listener, mail.imap), daemon=True).start()
+        client = ImapClient("127.0.0.1", listener.getsockname()[1], 60)
+    client.log_in("anna@example.com", "secret")
+    client.append(mailbox.test_message("anna@example.com"))
+    assert mailbox.delete_test_messages(client)
+    assert client.folders() == ["INBOX"] and client.select("INBOX") == 1
+    assert client.subject_headers("1") == {1: b"Subject: a\r\n\r\n"}
+    client.close()
 
 
 @pytest.mark.parametrize("version", sorted(RELEASES))

@@ -6,14 +6,17 @@ with their unit names and with their Java classes in the command line. It imitat
 READY, their ports, replies and files, and how they fail. PostgreSQL, Cyrus, Postfix and nginx are
 real.
 
+A name in brackets is the class of BlueMind from which an answer comes: see the package bluemind.
+
 The program is kept small (``python3 -I -S``, no json, no http), because a node runs 15 of them.
 
 ==========  ======================================================================================
 settings    the settings with which a test makes a service fail or stop slowly
-installed   the files that identify an installation: bm.ini, bm-core.tok, mcast.id
-life        systemd's READY, slow and refused stops, the heap dump of a JVM out of memory
-talks       the protocols: HTTP, IMAP, LMTP, milter, saslauthd
-core        bm-core: its states, the interface on 8090, and in 5.x IMAP, POP and LMTP
+installed   the files that identify an installation: bm.ini, bm-core.tok, mcast.id, bm.list
+life        systemd's READY, failed starts and slow stops
+talks       the protocols: HTTP, milter, Postfix's tables
+core        bm-core: its states, and the interface on 8090
+mail        bm-core in 5.x: LMTP, IMAP and POP
 ysnp        bm-ysnp: the sockets on Postfix's spool by which Cyrus checks passwords
 roles       the ports and directories of each unit
 main        the program

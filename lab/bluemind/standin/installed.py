@@ -3,11 +3,20 @@
 
 from __future__ import annotations
 
+import os
+
 DIRECTORY = "/etc/bm"
 TOKEN = f"{DIRECTORY}/bm-core.tok"
 IDENTITY = f"{DIRECTORY}/mcast.id"
 INI = f"{DIRECTORY}/bm.ini"
 
+SUBSCRIPTION = "/etc/apt/sources.list.d/bm.list"
+
+# The following are the lab's own.
+PACKAGES = "/var/cache/bluemind"
+"""The package repositories, one subdirectory for each version."""
+USERS = "/etc/bluemind-standin/users"
+"""The users, as lines "login password"."""
 VERSION = "/usr/share/bm-core/version"
 SCHEMA = "/var/spool/bm-hollowed/schema.version"
 """The version that last opened the data. The real BlueMind reads it from PostgreSQL."""
@@ -32,13 +41,26 @@ def value(key: str) -> str:
 
 
 def member_address() -> str:
-    """Return the address that Hazelcast binds to, as ClusterNode.memberAddress() does."""
+    """Return the address that Hazelcast binds to, as ClusterNode.memberAddress() does.
+
+    Without both settings, the real one takes an address of the machine.
+    """
     return value("hz-member-address") or value("host") or "127.0.0.1"
 
 
-def is_installed() -> bool:
-    """Return True if core would find its installation."""
-    return bool(text(TOKEN)) and bool(text(IDENTITY))
+def has_token() -> bool:
+    """Return True if the token's file exists, even if it is empty (Token.exists)."""
+    return os.path.exists(TOKEN)
+
+
+def users() -> "dict[str, str]":
+    """Return the password of each user."""
+    return dict(line.split(" ", 1) for line in text(USERS).splitlines())
+
+
+def subscription(version: str) -> str:
+    """Return the text of SUBSCRIPTION that offers the packages of a version."""
+    return f"deb [trusted=yes] file:{PACKAGES}/{version} ./\n"
 
 
 def release(version: str) -> "tuple[int, ...]":

@@ -13,6 +13,7 @@ from types import FrameType
 from typing import Callable, Optional
 
 START_SECONDS = 0.2
+"""The lab's own. A JVM takes far longer, but no time is published."""
 
 
 def say(text: str) -> None:
@@ -30,7 +31,7 @@ def notify(state: str) -> None:
 
 
 def give_up(text: str) -> None:
-    """Exit with 1, as after a blocking product check."""
+    """Exit with 1, as ProductChecks and YSNPDaemon do."""
     say(text)
     os._exit(1)
 

@@ -30,6 +30,6 @@ def main(arguments: "list[str]") -> None:
 
 
 def _tidy_up(unit: str) -> None:
-    """Remove the files that only a killed process leaves behind."""
+    """Remove the files that only a killed process leaves behind. That file is a guess."""
     if unit == "bm-elasticsearch" and os.path.exists(f"{DATA[unit]}/es.pid"):
         os.unlink(f"{DATA[unit]}/es.pid")

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""bm-node: a TLS port that requires a client certificate of this installation."""
+"""bm-node: a TLS port that requires a client certificate of this installation.
+
+BlueMindSSLNode answers OPTIONS for / and /ping with 200.
+"""
 
 from __future__ import annotations
 

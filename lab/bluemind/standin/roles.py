@@ -4,57 +4,77 @@
 from __future__ import annotations
 
 import os
+import socket
 import threading
+import time
 from typing import Callable, Dict
 
-from . import installed, talks, ysnp
-from .core import STATE_PATH, STATE_PORT, Core
+from . import installed, mail, talks, ysnp
+from .core import STATE_PORT, Core, nginx_headers, state_of_core
 from .life import Life
 from .talks import Talk, always, connect_only, http
 
 CERTIFICATE = "/etc/bm/bm.pem"
-"""Key and certificate of the node. A client of bm-node needs one from the same authority."""
+"""Key and certificate of the node. The real ones are bm.jks and nodeclient_truststore.jks."""
+
+CYRUS_LMTP_PORT = 24
+
+
+def lmtp_proxy(connection: socket.socket) -> None:
+    """Pass a client on to Cyrus, or disconnect it unless core is RUNNING (LmtpProxyVerticle)."""
+    if state_of_core() == "RUNNING":
+        talks.relay(connection, CYRUS_LMTP_PORT)
+
+
+def active_sync(method: str, path: str, body: bytes) -> "tuple[int, str]":
+    """Ask for a password on ActiveSync's path, and refuse any other path (EASRouter)."""
+    return 401 if path.startswith("/Microsoft-Server-ActiveSync") else 400, ""
+
 
 PLAIN: Dict[str, Dict[int, Talk]] = {
+    # The source has the ports of these. It has a reply only where a class is named.
+    "bm-milter": {2500: talks.milter},                      # MilterMainVerticle
+    "bm-lmtpd": {2400: lmtp_proxy},
+    "bm-eas": {8082: http(active_sync)},
+    "bm-sds-proxy": {8091: http(always(400))},              # SdsProxyHttpVerticle, unknown paths
+    "bm-tika": {8087: http(always(404))},
+    "bm-hps": {8079: http(always(302))},
     "bm-locator": {8084: http(always(404))},
-    "bm-mq": {},
+    "bm-xmpp": {port: connect_only for port in (5222, 5223, 5269, 5280, 5290)},
+    # These are not public. Their ports are those in the template bm-iptables.
+    "bm-mapi": {5001: http(always(400))},
+    "bm-keycloak": {8099: http(always(200))},
     "influxdb": {8086: connect_only},
     "memcached": {11211: connect_only},
+    # 3.x is not public. The port is from its documentation.
     "bm-ips": {144: connect_only},
-    "bm-tika": {8087: http(lambda method, path, body: (
-        (200, "Test de TIKA") if method == "POST" else (404, "")))},
-    "bm-milter": {2500: talks.milter},
-    "bm-lmtpd": {2400: talks.relay(24, "220 localhost BlueMind LMTP (stand-in)")},
-    "bm-eas": {8082: http(lambda method, path, body: (
-        (200, "") if method == "OPTIONS" and "ActiveSync" in path else (400, "")))},
-    "bm-mapi": {5001: http(always(400))},
-    "bm-xmpp": {port: connect_only for port in (5222, 5223, 5269, 5280, 5290)},
-    "bm-sds-proxy": {8091: http(lambda method, path, body: (403 if method == "POST" else 400, ""))},
-    "bm-keycloak": {8099: http(always(200))},
-    # It finds the server of a mailbox, also for nginx (ngx_mail_auth_http_module).
-    "bm-hps": {8079: http(always(200, "127.0.0.1"), lambda path: {
-        "Auth-Status": "OK", "Auth-Server": "127.0.0.1",
-        "Auth-Port": "1143" if path.endswith("imap") else "1110"})},
 }
 """Services that only reply on their ports: unit -> port -> handler."""
 
-DATA = {"bm-mapi": "/var/spool/bm-mapi/lab", "bm-lmtpd": "/var/spool/bm-lmtpd/dedup",
-        "bm-elasticsearch": "/var/spool/bm-elasticsearch/data"}
-"""Data directories that some services create if they are missing."""
+DATA = {"bm-mapi": "/var/spool/bm-mapi/lab", "bm-elasticsearch": "/var/spool/bm-elasticsearch/data"}
+"""Guess: data directories that these services create if they are missing."""
 
 
 def ping(method: str, path: str, body: bytes) -> "tuple[int, str]":
-    """Reply for the web server, whose maintenance handler queries bm-core's state."""
-    state = talks.get(STATE_PORT, STATE_PATH).strip('"').replace("CORE_STATE_", "")
-    if state == "RUNNING":
-        return 200, "pong"
-    return {"UPGRADE": 503, "NOT_INSTALLED": 302}.get(state, 502), ""
+    """Reply for the web server, which has no page /ping.
+
+    In 5.x the reply depends on core's state (MaintenanceHandler), and a stranger is sent to the
+    login (AuthenticationFilter). In 4.x bm-hps does both (WebModuleRootHandler).
+    """
+    if installed.release(installed.text(installed.VERSION)) < (5,):
+        return 404, ""
+    return {"RUNNING": 302, "NOT_INSTALLED": 302, "UPGRADE": 503}.get(state_of_core(), 502), ""
 
 
 def health(method: str, path: str, body: bytes) -> "tuple[int, str]":
-    """Answer for Elasticsearch: one node alone is yellow unless it has no replicas."""
+    """Answer as Elasticsearch's manual describes. MCastHook names the cluster."""
     name = f"bluemind-{installed.text(installed.IDENTITY)}"
     return 200, f'{{"cluster_name":"{name}","status":"green","number_of_nodes":1}}'
+
+
+def imap_of(core: Core) -> Talk:
+    """Return IMAP, which closes silently after 2 s unless core is RUNNING (ImapVerticle)."""
+    return lambda connection: mail.imap(connection) if core.is_running() else time.sleep(2)
 
 
 def open_ports(unit: str, release: str, life: Life) -> "Callable[[], None]":
@@ -66,18 +86,17 @@ def open_ports(unit: str, release: str, life: Life) -> "Callable[[], None]":
     if unit == "bm-core":
         core = Core(life)
         core.begin()
-        later = core.become_running
-        ports[STATE_PORT] = http(core.answer)
+        later = core.leave_starting
+        ports[STATE_PORT] = http(core.answer, nginx_headers)
         if release.startswith("5."):
-            ports[1143] = talks.with_banner("* OK IMAP4rev1 BlueMind (stand-in)", core.is_running,
-                                            core.imap)
-            ports[1110] = talks.with_banner("+OK BlueMind (stand-in)", core.is_running, core.pop3)
-            ports[2400] = core.lmtp
+            ports.update({1143: imap_of(core), 1110: mail.pop3, 2400: mail.lmtp})
         else:
-            ports[2501] = connect_only
+            ports[2501] = connect_only      # SyncServerVerticle, for Cyrus's replication
     elif unit == "bm-ysnp":
         ysnp.begin()
-        ports[25250] = connect_only
+    elif unit == "bm-milter":
+        # RecipientCanonicalVerticle, since January 2022. No recipient is rewritten.
+        talks.listen(25251, talks.postfix_table(lambda: "500 unchanged"), address="127.0.0.1")
     elif unit == "bm-webserver":
         ports[8080] = http(ping)
     elif unit == "bm-elasticsearch":
@@ -86,10 +105,9 @@ def open_ports(unit: str, release: str, life: Life) -> "Callable[[], None]":
             file.write(f"{os.getpid()}\n")
     elif unit == "bm-node":
         from . import node
-        ports[8021] = http(always(200))
-        node.listen(8022, CERTIFICATE)
+        node.listen(8022, CERTIFICATE)      # 8021 only while it has no certificate (NodeLauncher)
     elif unit == "bm-php-fpm":
-        talks.listen_unix("/run/bm-php-fpm.sock", connect_only)
+        talks.listen_unix("/run/bm-php-fpm.sock", connect_only)     # guess
     for port, talk in ports.items():
         talks.listen(port, talk)
     return later

@@ -123,41 +123,20 @@ def get(port: int, path: str, timeout: float = 2.0) -> str:
 
 # -- mail -----------------------------------------------------------------------------------------
 
-def with_banner(banner: str, is_open: Callable[[], bool], answer: Callable[[bytes], bytes]) -> Talk:
-    """Return a handler for a line protocol that starts with a banner.
-
-    is_open: if it returns False, the connection is closed silently after two seconds. BlueMind's
-    IMAP does that in every state except RUNNING.
-    answer: called with each line, without its end. An empty reply closes the connection.
-    """
+def postfix_table(answer: Callable[[], str]) -> Talk:
+    """Return a talk for Postfix's tcp_table(5), whose reply does not depend on the key."""
     def talk(connection: socket.socket) -> None:
-        if not is_open():
-            time.sleep(2)
-            return
-        connection.sendall(banner.encode() + b"\r\n")
         with connection.makefile("rb") as lines:
-            for line in lines:
-                reply = answer(line.rstrip(b"\r\n"))
-                if not reply:
-                    return
-                connection.sendall(reply)
+            for _ in lines:
+                connection.sendall(f"{answer()}\n".encode())
     return talk
 
 
-def relay(port: int, banner: str) -> Talk:
-    """Return a handler that proxies to another local server, but replaces the banner."""
-    def talk(connection: socket.socket) -> None:
-        with socket.create_connection(("127.0.0.1", port), LIMIT) as other:
-            with other.makefile("rb") as lines:
-                lines.readline()
-                connection.sendall(banner.encode() + b"\r\n")
-                threading.Thread(target=_pump, args=(connection, other), daemon=True).start()
-                while True:
-                    got = lines.read1(MAXIMUM)
-                    if not got:
-                        return
-                    connection.sendall(got)
-    return talk
+def relay(connection: socket.socket, port: int) -> None:
+    """Connect a client to another local server."""
+    with socket.create_connection(("127.0.0.1", port), LIMIT) as other:
+        threading.Thread(target=_pump, args=(connection, other), daemon=True).start()
+        _pump(other, connection)
 
 
 def _pump(source: socket.socket, target: socket.socket) -> None:

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""bm-ysnp: the sockets in Postfix's spool on which Cyrus and Postfix check passwords."""
+"""bm-ysnp: the sockets in Postfix's spool on which Cyrus and Postfix check passwords.
+
+Postfix also asks it about each sender.
+"""
 
 from __future__ import annotations
 
@@ -10,18 +13,15 @@ import struct
 from typing import BinaryIO
 
 from . import installed, talks
+from .core import state_of_core
 from .life import give_up
 
 SOCKETS = "/var/spool/postfix/var/run/saslauthd"
 LINK = "/var/run/saslauthd"
-USERS = "/etc/bluemind-standin/users"
-"""The users of the lab's BlueMind, as lines "login password"."""
 
 
 def begin() -> None:
-    """Create the sockets, as YSNPConfiguration does. Exit if there is no token."""
-    if not installed.text(installed.TOKEN):
-        give_up(f"{installed.TOKEN} is missing")
+    """Replace the directory (YSNPConfiguration). Listen, or exit without a token (YSNPDaemon)."""
     shutil.rmtree(SOCKETS, ignore_errors=True)
     os.makedirs(SOCKETS)
     if os.path.islink(LINK):
@@ -29,20 +29,30 @@ def begin() -> None:
     elif os.path.isdir(LINK):
         shutil.rmtree(LINK)
     os.symlink(SOCKETS, LINK)
+    if not installed.has_token():
+        give_up(f"{installed.TOKEN} is missing")
     for name in ("mux", "expireok", "archivedok"):
         talks.listen_unix(f"{SOCKETS}/{name}", check)
+    talks.listen(25250, talks.postfix_table(judge_sender), address="127.0.0.1")
+
+
+def judge_sender() -> str:
+    """Let Postfix accept mail only while core is RUNNING (PostfixSenderVerticle)."""
+    return "200 PERMIT" if state_of_core() == "RUNNING" else "200 DEFER bm-core is not running"
 
 
 def check(connection: socket.socket) -> None:
-    """Answer one question of saslauthd's protocol: login, password, service and realm."""
+    """Answer one question of saslauthd's protocol: login, password, service and realm.
+
+    The real one asks core, and so refuses all users while core is down (CoreCredentialValidator).
+    """
     with connection.makefile("rb") as stream:
         login, password, _, realm = (_read(stream) for _ in range(4))
+    user = login if "@" in login else f"{login}@{realm}"
     known = {installed.text(installed.TOKEN).strip(): "admin0@global.virt"}
     is_right = known.get(password, "").split("@")[0] == login.split("@")[0]
-    for line in installed.text(USERS).splitlines():
-        name, _, secret = line.partition(" ")
-        is_right = is_right or (secret == password and name in (login, f"{login}@{realm}"))
-    answer = b"OK" if is_right else b"NO"
+    is_right = is_right or installed.users().get(user) == password
+    answer = b"OK" if is_right and state_of_core() != "UNKNOWN" else b"NO"
     connection.sendall(struct.pack("!H", len(answer)) + answer)
 
 

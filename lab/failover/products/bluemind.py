@@ -58,7 +58,7 @@ listen, reply, write and fail like the originals.
     killed = ("postgresql@15-main", "bm-node", "bm-elasticsearch", "bm-core", "bm-ysnp",
               "bm-milter", "bm-cyrus-imapd", "bm-lmtpd", "postfix@-", "bm-hps", "bm-webserver",
               "bm-nginx", "bm-eas", "bm-mapi", "bm-php-fpm", "bm-sds-proxy", "bm-tika", "bm-xmpp")
-    delivering = frozenset({"bm-milter", "postfix@-"})
+    delivering = frozenset({"bm-ysnp", "bm-milter", "postfix@-"})
     reading = frozenset({"bm-cyrus-imapd", "bm-nginx"})
 
     def __init__(self, release: str = DEFAULT) -> None:
