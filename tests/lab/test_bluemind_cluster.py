@@ -20,12 +20,14 @@ import runbooks
 from conftest import SUITE, keep
 from waiting import wait_for
 
+from bluemind import packages
 from bluemind.layout import DATA
-from bluemind.releases import RELEASES
+from bluemind.releases import DEFAULT, RELEASES
+from bluemind.standin import core, installed
 from failover import faults
 from failover.cluster import Cluster
 from failover.product import places
-from failover.products.bluemind import SERVICES, BlueMind
+from failover.products.bluemind import SERVICES, BlueMind, ReplicatedBlueMind
 from twonode.lab import LabError
 
 pytestmark = [pytest.mark.each_debian, pytest.mark.release]
@@ -34,6 +36,17 @@ FIRMWARE_SECONDS = 5.0
 
 LIMIT = 240.0
 """Seconds for a switchover: fourteen mounts and twenty services, one after the other."""
+
+# The installed version is the only package source. The last line answers apt's question.
+SUBSCRIBE = f"""
+for repository in /{packages.CACHE}/*; do
+    cd $repository
+    {packages.INDEX}
+done
+: >/etc/apt/sources.list
+echo '{installed.subscription(DEFAULT).strip()}' >{installed.SUBSCRIPTION}
+echo 'APT::Get::Assume-Yes "true";' >/etc/apt/apt.conf.d/90yes
+"""
 
 
 class Site:
@@ -101,10 +114,13 @@ class Site:
 @pytest.fixture(scope="module")
 def site(image: Path) -> Generator[Site, None, None]:
     """Return the BlueMind cluster under mail load; verify at the end that no mail is lost."""
-    cluster = Cluster(BlueMind(), f"t{os.getpid()}-m", SUITE, post_seconds=FIRMWARE_SECONDS)
+    cluster = Cluster(ReplicatedBlueMind(), f"t{os.getpid()}-m", SUITE,
+                      post_seconds=FIRMWARE_SECONDS)
     with keep(cluster.lab):
         cluster.up(lambda line: print(line, file=sys.stderr))
         site = Site(cluster)
+        for node in cluster.nodes:
+            site.sh(node, SUBSCRIBE)
         site.mail_is_accepted()
         yield site
         waiting = site.sender.finish(60)
@@ -150,41 +166,54 @@ def test_update_on_standby_starts_and_writes_nothing(site: Site) -> None:
 
 # -- the procedure of the man page --------------------------------------------------------------
 
-def install(site: Site, node: str, block: str, version: str) -> None:
-    """Simulate "apt-get full-upgrade" with dpkg, because the lab has no package archive."""
-    assert "apt-get full-upgrade" in runbooks.script(block)
-    site.sh(node, f"dpkg -i /var/cache/bluemind/{version}/*.deb")
+WRITTEN_BY_WIZARD = "/etc/bm/local/lab.ini"
+
+
+def ask_core(site: Site, request: str) -> None:
+    """Send bm-core a request of the administration console or of the setup wizard."""
+    site.sh(site.active,
+            f"curl -sf -X POST 'http://127.0.0.1:{core.STATE_PORT}{core.API}/{request}'")
 
 
 def update(site: Site, version: str) -> None:
-    """Follow the update procedure."""
+    """Follow the update procedure. The console changes the repository of the active node only."""
     active, standby = site.active, site.standby
     assert "partition with quorum" in site.run_runbook("night.look", on=active)
-    for node in site.cluster.nodes:
-        site.run_runbook("update-bluemind.guards", on=node)
+    ask_core(site, f"subscription/_version?version={version}")
+    site.run_runbook("update-bluemind.push", on=active)
+    assert site.sh(standby, f"cat {installed.SUBSCRIPTION}") == installed.subscription(version)
+    site.run_runbook("update-bluemind.guards", on=standby)
     site.run_runbook("hands.off", on=active)
+    site.run_runbook("update-bluemind.pause", on=active)
     before = below_the_mount_points(site, standby)
-    install(site, standby, "update-bluemind.packages", version)
-    assert site.run_runbook("update-bluemind.audit", on=standby) + site.sh(standby, PROGRAMS) == ""
+    for node in (standby, active):
+        site.run_runbook("update-bluemind.packages", on=node)
+        assert site.run_runbook("update-bluemind.audit", on=node) == ""
+        site.run_runbook("update-bluemind.disable", on=node)
+        assert site.version(node) == version
+        assert site.sh(node, "systemctl is-enabled bluemind.target bm-core", check=False).split() \
+            == ["disabled", "enabled"]
+    assert site.sh(standby, PROGRAMS) == ""
     assert below_the_mount_points(site, standby) == before
-    install(site, active, "update-bluemind.packages", version)
-    assert site.sh(active, "dpkg --audit") == ""
     site.run_runbook("update-bluemind.accept", on=active)
     site.run_runbook("update-bluemind.restart", on=active)
     query_state = runbooks.script("update-bluemind.state")
     wait_for("the upgrade to be due",
              lambda: "UPGRADE" in site.sh(active, query_state, check=False))
-    # The setup wizard sends this request after the administrator's confirmation.
-    site.sh(active, "curl -s -X POST http://127.0.0.1:8090/api/system/installation/_upgrade")
-    wait_for("BlueMind", lambda: "CORE_STATE_RUNNING" in site.sh(active, query_state, check=False))
+    ask_core(site, "_upgrade")
+    ask_core(site, "version")
+    site.sh(active, f"echo {version} >{WRITTEN_BY_WIZARD}")
+    assert "CORE_STATE_RUNNING" in site.run_runbook("update-bluemind.state", on=active)
     assert site.run_runbook("update-bluemind.versions", on=active) == site.run_runbook(
         "update-bluemind.versions", on=standby)
+    site.run_runbook("update-bluemind.resume", on=active)
     site.run_runbook("hands.on", on=active)
     site.all_run(active)
     # Failures are tolerated here, because a BMC may respond too late on a busy machine.
     assert "bluemind_services" in site.run_runbook("night.look", on=active)
     site.mail_is_accepted()
-    assert site.version(active) == site.version(standby) == version
+    wait_for("the wizard's file on the standby", lambda: version in site.sh(
+        standby, f"cat {WRITTEN_BY_WIZARD}", check=False), timeout=LIMIT)
     # Until the record is written, the other node would need an approval.
     wait_for("the record of what runs", lambda: version in site.sh(
         active, "cat /var/spool/bm-docs/.mailha-last-run"), timeout=LIMIT)
@@ -200,6 +229,12 @@ def newer(site: Site) -> List[str]:
 @pytest.mark.release
 def test_update_to_new_build(site: Site) -> None:
     update(site, newer(site)[0])
+    # The last step of the procedure. The other node needs no approval of its own.
+    active, standby = site.active, site.standby
+    site.sh(active, "mailha switchover --yes")
+    site.all_run(standby)
+    assert "CORE_STATE_RUNNING" in site.run_runbook("update-bluemind.state", on=standby)
+    site.mail_is_accepted()
 
 
 @pytest.mark.release
