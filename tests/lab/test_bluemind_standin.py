@@ -14,7 +14,7 @@ from bluemind_nodes import Node
 from waiting import wait_for
 
 from bluemind.layout import DATA, USERS
-from bluemind.standin import core, installed
+from bluemind.standin import core, installed, mail
 
 pytestmark = pytest.mark.tools
 
@@ -27,6 +27,8 @@ def node(bluemind_machines: Dict[str, Node], request: pytest.FixtureRequest
     machine.mount()
     yield machine
     machine.reset()
+    # Later tests share the node: they need a database of the installed version, and no old mail.
+    machine.sh(f"rm -rf {installed.SCHEMA} {mail.BODIES} {mail.INBOXES}")
     machine.unmount()
 
 
