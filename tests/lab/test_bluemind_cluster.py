@@ -180,7 +180,11 @@ def update(site: Site, version: str) -> None:
     active, standby = site.active, site.standby
     assert "partition with quorum" in site.run_runbook("night.look", on=active)
     ask_core(site, f"subscription/_version?version={version}")
-    site.run_runbook("update-bluemind.push", on=active)
+    if site.version(active) == site.version(standby):
+        site.run_runbook("update-bluemind.push", on=active)
+    else:
+        assert "packages differ" in site.sh(active, "! mailha sync push 2>&1")
+        site.lab.copy_in(standby, installed.SUBSCRIPTION, installed.subscription(version).encode())
     assert site.sh(standby, f"cat {installed.SUBSCRIPTION}") == installed.subscription(version)
     site.run_runbook("update-bluemind.guards", on=standby)
     site.run_runbook("hands.off", on=active)
