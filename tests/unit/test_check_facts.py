@@ -9,10 +9,12 @@ from types import SimpleNamespace
 
 import pytest
 import this_host
+from cli_machine import configuration
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 from situations import with_fact
 
-from mailha.check import certificates, logins
+from mailha.check import certificates, collecting, logins, rules
+from mailha.cluster import cib
 from mailha.node.machine import Machine
 from mailha.products.cyrus.imapd import SASLAUTHD
 from mailha.products.cyrus.product import PRODUCT as CYRUS
@@ -136,6 +138,18 @@ def logins_of(node):
 
 def findings(**nodes):
     return [finding.found for finding in logins.find_problems(with_fact("logins", nodes))]
+
+
+@pytest.mark.parametrize("parameter, is_reported", [("user", True), ("instance_root", False)])
+def test_passwords_of_the_node_do_not_concern_cyrus_buddies(parameter, is_reported):
+    node = node_with("auxprop")
+    node.files.put("/etc/sasldb2", b"")
+    node.children.answer(["sasldblistusers2", "-f", "/etc/sasldb2"],
+                         stdout=b"anna@bob: userPassword\n")
+    cluster = cib.parse(configuration(
+        '<primitive id="imapd" class="ocf" provider="mailha" type="cyrus"><instance_attributes '
+        f'id="a"><nvpair id="b" name="{parameter}" value="/x"/></instance_attributes></primitive>'))
+    assert bool(collecting.passwords(rules.begin(node, cluster, "bob"))) is is_reported
 
 
 def test_stopped_saslauthd_and_different_users_are_reported():

@@ -432,6 +432,8 @@ def passwords(here: Inspection) -> Passwords | None:
     """Return a summary of the password file, if it is on a local disk instead of the mail disk."""
     if has_site(here.cib):
         return None     # config-sync copies the file, and setup has set a fixed realm
+    if any(resource.value("instance_root") for resource in all_resources(here.cib)):
+        return None     # each of these Cyrus servers has its own imapd.conf, on its disk
     machine = here.machine
     directories = [resource.value("directory") for resource in disks.filesystems(here.cib)]
     files = (product.accounts(machine, TIMEOUT).sasldb for product in here.products)
