@@ -4,9 +4,10 @@
 import pytest
 from configurations import configuration
 from fake_machine import FakeMachine, FakeUnit
-from test_check import facts, findings_of, primitive, situation
+from test_check import GUARD, IP, disk, facts, findings_of, group, primitive, situation
 
 from mailha.check import companions, rules
+from mailha.check.node import UnitFacts
 from mailha.cluster import cib
 
 KOPANO = primitive("mail", "ocf:mailha:kopano", services="server dagent")
@@ -55,3 +56,10 @@ def test_finding_names_the_unit_unless_it_is_meant_for_one_node():
     assert finding.remedy.startswith("systemctl disable --now kopano-search.service;")
     state = situation(alice=facts("alice", stray_units=units, one_node=units))
     assert "no-resource" not in findings_of(state)
+
+
+def test_unguarded_members_of_blueminds_target_stay_enabled():
+    bluemind = group(GUARD, disk("lib"), IP, primitive("imapd", "ocf:mailha:bluemind"))
+    units = {"imapd": [UnitFacts("bm-core.service", "loaded", "inactive", "enabled", False)]}
+    finding = findings_of(situation(bluemind, alice=facts("alice", units=units)))["unguarded"]
+    assert finding.remedy == "mailha guards on imapd" and "boot" not in finding.found

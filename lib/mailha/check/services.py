@@ -290,6 +290,9 @@ def _units(situation: Situation) -> Iterator[Finding]:
             if unguarded:
                 enabled = [unit.name for unit in units if unit.at_boot == "enabled"
                            and unit.name in unguarded]
+                product = in_cluster(situation.cib).get(name)
+                if product and any(unit.endswith(".target") for unit in product.units):
+                    enabled = []    # BlueMind's units stay enabled, as members of its target
                 yield Finding(
                     catalog.UNGUARDED, WARNING,
                     f"{', '.join(unguarded)} can be started on {node} outside the cluster"
