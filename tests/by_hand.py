@@ -19,7 +19,7 @@ PAGES = {
 }
 """The page and the section of each way, by its name in the table of by-hand.md."""
 
-_BLOCK_OR_LINK = re.compile(r"(?s)```sh\n(.*?)```|\[steps (\d) to (\d)\]\(by-hand\.md#")
+_BLOCK_OR_LINK = re.compile(r"(?s)```sh\n(.*?)```|\[steps? (\d)(?: to (\d))?\]\(by-hand\.md#")
 _PLACE = re.compile(r"# on (bob|alice|both nodes)(?:, with (pcs|crmsh))?")
 
 
@@ -45,7 +45,7 @@ def _commands(section, tool):
         if match[1]:
             yield from _block(match[1], tool)
         else:
-            for number in range(int(match[2]), int(match[3]) + 1):
+            for number in range(int(match[2]), int(match[3] or match[2]) + 1):
                 yield from _commands(_section("by-hand.md", rf"{number}\. .*"), tool)
 
 

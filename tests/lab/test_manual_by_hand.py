@@ -50,6 +50,7 @@ CYRUS = """
 sed -i -E '/^\\s*(nntp|http)\\s/d
     s/^SERVICES .*/&\\n\\tlmtp cmd="lmtpd -a" listen="24" prefork=0/' /etc/cyrus.conf
 echo 'admins: cyrus' >>/etc/imapd.conf
+touch /etc/postfix/main.cf; cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf
 for user in cyrus {user} probe; do echo s3cret | saslpasswd2 -p -c $user; done
 chown cyrus:mail /etc/sasldb2
 SYSTEMCTL_SKIP_SYSV=1 systemctl enable --now cyrus-imapd
@@ -142,7 +143,7 @@ def test_kopano(image):
 
 def test_bluemind_5(image):
     user, probe = BLUEMIND_USERS[:2]
-    provision = Provision("5.0.7")
+    provision = Provision("5.1.0")
 
     def install(node, disk):
         provision.node(disk, images.place(SUITE), [layer.place(SUITE, MAIL)])
