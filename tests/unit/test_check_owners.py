@@ -11,7 +11,7 @@ from cli_machine import configuration
 from fake_pair import serving_pair
 from storage_tree import StorageTree
 
-from mailha.check import owners
+from mailha.check import owners, used_files
 from mailha.cluster import cib
 
 DATA = "/var/lib/postgresql"
@@ -115,3 +115,16 @@ def test_status_warns_and_switchover_refuses():
     assert f"{DIRECTORY} no longer belongs to uid {SERVICE}" in report["takeover"]["text"]
     assert f"chown --no-dereference {SERVICE} {DIRECTORY}" in report["findings"][0]["remedy"]
     assert pair.run("switchover --yes").code == 1 and not pair.applied
+
+
+@pytest.mark.parametrize("mode, is_reported", [(0o755, True), (0o1777, False)])
+def test_lock_on_the_own_disk_is_watched_unless_every_user_can_create_one(node, mode, is_reported):
+    workspace = "/var/lib/postfix"
+    lock = f"{workspace}/master.lock"
+    node.directory(workspace)
+    node.write(lock, "")
+    node.chown(workspace, SERVICE, GROUP, mode)
+    used_files.save(node.machine, used_files.Observation(workspaces={workspace: 0.0}))
+    assert not node.look()
+    node.chown(lock, ROOT)
+    assert node.look() == ({lock: SERVICE} if is_reported else {})

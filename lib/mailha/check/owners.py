@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Report data on the mail disk that a running service has lost to another owner.
+"""Report files that a running service has lost to another owner.
 
 The service keeps its open files, so a wrong chown may show only at the next start. No list says who
-must own what: each look remembers the owners in the first levels, and the next look compares.
+must own what: each look remembers the owners in the upper directories of the mail disk, and where
+the site keeps its locks and logs. The next look compares.
 
 The rule is silent about what was never seen to belong to a service, about users' files, about an
 account that has no process any more, and while the mode still gives that account its rights.
@@ -20,7 +21,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import Iterator
 
-from mailha.check import linked_data
+from mailha.check import linked_data, used_files
 from mailha.check.cluster import Situation
 from mailha.cluster.cib import Cib
 from mailha.common import errors
@@ -76,7 +77,7 @@ def _look(machine: Machine, tops: list[str], earlier: OwnerRecord) -> OwnerRecor
     record = OwnerRecord()
     groups = _groups_of_running_accounts(machine)
     found = data_links.first_paths(machine, mounts.mounts(machine), tops)
-    for path, owner_of_top in itertools.islice(found, MAX_PATHS):
+    for path, owner_of_top in [*itertools.islice(found, MAX_PATHS), *_in_workspaces(machine)]:
         try:
             status = os.lstat(machine.root + path)
         except OSError:
@@ -88,6 +89,23 @@ def _look(machine: Machine, tops: list[str], earlier: OwnerRecord) -> OwnerRecor
         elif 0 < status.st_uid < data_links.FIRST_USER or 0 < status.st_uid == owner_of_top:
             record.paths[path] = Ownership(status.st_ino, status.st_uid)
     return record
+
+
+def _in_workspaces(machine: Machine) -> Iterator[tuple[str, int]]:
+    """Yield the local directories in which the site writes, and their entries if these are few.
+
+    In a directory such as /tmp, a user could imitate a loss. No user counts as a service here.
+    """
+    observation = documents.read(machine, used_files.RECORD, used_files.Observation)
+    for directory in observation.workspaces if observation else ():
+        with suppress(OSError):
+            if os.lstat(machine.root + directory).st_mode & stat.S_IWOTH:
+                continue
+            yield directory, 0
+            names = os.listdir(machine.root + directory)
+            if len(names) <= data_links.FEW_FILES:
+                for name in names:
+                    yield f"{directory}/{name}", 0
 
 
 def _is_lost(former: Ownership, status: os.stat_result, groups: dict[int, set[int]]) -> bool:
