@@ -293,6 +293,13 @@ def test_fenced_node_is_reported_even_if_back_at_once(pair):
     assert subject.startswith("bob was fenced at ")
 
 
+@pytest.mark.parametrize("free, takeover", [(30 << 20, "ok"), (0, "critical")])
+def test_full_mail_disk_puts_the_takeover_in_doubt(pair, monkeypatch, free, takeover):
+    fill(monkeypatch, free)
+    pair.minutes(1)
+    assert json.loads(pair.status("--json").out)["takeover"]["state"] == takeover
+
+
 def test_known_warning_hides_neither_a_new_problem_nor_its_end(pair, monkeypatch):
     fill(monkeypatch, 30 << 20)
     assert "94 % full" in pair.minutes(3)[0]

@@ -35,7 +35,9 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     spaces = {node: facts.space for node, facts in situation.facts.items()}
     for node, space in _nearly_full(spaces):
         is_full = space.free < MIN_FREE or space.inodes and not space.free_inodes
-        yield Finding(catalog.DISK_SPACE, CRITICAL if is_full else _level(space),
+        # A service that runs with a full disk may not start with it.
+        kind = catalog.DISK_FULL if is_full else catalog.DISK_SPACE
+        yield Finding(kind, CRITICAL if is_full else _level(space),
                       f"the mail disk {describe(space)}",
                       "Mail is refused, and waits on the sending servers." if is_full
                       else "When it is full, mail is refused.",

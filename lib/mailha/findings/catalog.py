@@ -128,6 +128,7 @@ MIRROR_NOT_LOGGED = Kind("mirror-journal", OWN, effects.NO_FAILOVER_TO_NODE)
 MIRROR_LOG_OVERRUN = Kind("mirror-journal", OWN, effects.FAILOVER_TO_NODE_AT_RISK)
 MIRROR_SLOW_FENCING = Kind("mirror-slow-fencing", FENCING, effects.FAILOVER_AT_RISK)
 DISK_SPACE = Kind("disk-space", OWN, effects.NO_EFFECT)
+DISK_FULL = Kind("disk-space", OWN, effects.MAY_NOT_SERVE)
 OWN_DISK_SPACE = Kind("own-disk-space", OWN, effects.NO_EFFECT)
 CANNOT_WRITE = Kind("cannot-write", OWN, effects.NODE_MAY_NOT_SERVE)
 

@@ -165,8 +165,9 @@ def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
     """Return the line for mail disk usage, or the finding if a disk is damaged or at risk."""
     if not spaces:
         return DiskPart(text="not mounted on this node")
-    worst = _worst_finding(findings, catalog.DISK_SPACE, catalog.DISK_ERRORS, catalog.DISK_MOUNTED)
-    text = worst.found if worst and worst.kind is not catalog.DISK_SPACE \
+    of_space = (catalog.DISK_SPACE, catalog.DISK_FULL)
+    worst = _worst_finding(findings, *of_space, catalog.DISK_ERRORS, catalog.DISK_MOUNTED)
+    text = worst.found if worst and worst.kind not in of_space \
         else "; ".join(map(space.describe, spaces))
     # The screen has room for only a few findings, and a full system disk causes many.
     if own := _worst_finding(findings, catalog.OWN_DISK_SPACE):
