@@ -12,9 +12,10 @@ import time
 
 import by_hand
 from bare_machines import DIALOG, booted
+from mirrored import query
 from twonode.plan import BMC_OPERATOR, BMC_PASSWORD, INTERCONNECT, LAN, OUTSIDE_NUMBER
 from waiting import wait_for
-from whole_sites import sh, succeeds
+from whole_sites import sh
 
 LONG = 600
 
@@ -76,13 +77,14 @@ class Reader:
         return result.stdout
 
     def wait_for_takeover(self, node):
-        """Wait until the status is green."""
-        wait_for(
-            "a green status",
-            lambda: succeeds(self._lab, node, "mailha status"),
-            timeout=LONG,
-            max_pause=10,
-        )
+        """Wait until status has no warning. Without an MTA, it calls the flow unknown."""
+
+        def is_ready():
+            report = json.loads(query(self._lab, node, "mailha status --json") or "{}")
+            can_take_over = report.get("takeover", {}).get("state") == "ok"
+            return can_take_over and report["state"] in ("ok", "unknown")
+
+        wait_for("a standby that can take over", is_ready, timeout=LONG, max_pause=10)
 
     def _do(self, node, text):
         lab = self._lab

@@ -41,7 +41,7 @@ def test_sphinx_shows_and_links_each_file_of_an_example(site: Path) -> None:
     files = [path for path in CHECKOUT.glob("examples/**/*") if path.is_file()]
     assert len(files) > 90
     for path in files:
-        if path.suffix == ".md":
+        if path.suffix in (".md", ".pyc"):
             continue
         folder = path.parent.parent if path.parent.name == "nodes" else path.parent
         page = site / folder.relative_to(CHECKOUT) / "README.html"
