@@ -7,6 +7,7 @@ The lab has the packages already. Only the examples' names and addresses are rep
 from __future__ import annotations
 
 import json
+import os
 import re
 import time
 
@@ -20,6 +21,9 @@ from whole_sites import sh
 LONG = 600
 
 SHIPPED = by_hand.DOCS.parent / "examples/values.conf"
+
+NETWORK_CONFIGURATION = "/etc/systemd/system/second-address.service"
+"""Gives bob the floating address at boot, until the manual says to remove it."""
 
 ROOT_LOGIN = """
 mkdir -p -m 700 ~/.ssh
@@ -94,6 +98,10 @@ class Reader:
             self._edit("/etc/mailha/watch.conf", self._watch)
         elif text == "poweroff":
             lab.shutdown(node)
+        elif text.startswith("ip address del"):
+            unit = os.path.basename(NETWORK_CONFIGURATION)
+            sh(lab, node, f"systemctl disable {unit}; rm {NETWORK_CONFIGURATION}")
+            self.type(node, text)
         elif text.startswith("getent"):
             files = "group gshadow" if text.startswith("getent group") else "passwd shadow"
             lab.execute("alice", ["sh", "-ec", FORGET_ACCOUNTS, text, files], timeout=60)

@@ -11,11 +11,12 @@ from alert_relay import AlertRelay
 from bare_machines import ADDRESS, MAKE_MAILBOX, log_in, machines, message_arrives
 from bluemind.layout import USERS as BLUEMIND_USERS
 from bluemind.provision import Provision
+from bluemind.releases import COMPANIONS
 from kopano import provision as kopano_provision
 from kopano import single
 from labs import SUITE
 from mailserver.recipe import MAIL, POSTFIX
-from manual_reader import LONG, Reader
+from manual_reader import LONG, NETWORK_CONFIGURATION, Reader
 from twonode import image as images
 from twonode import layer
 from twonode.plan import LAN
@@ -25,6 +26,17 @@ from whole_sites import check, sh
 pytestmark = [pytest.mark.weekly, pytest.mark.timeout(3600)]
 
 SECOND_ADDRESS = "198.51.100.101"
+
+FLOATING_ADDRESS_AT_BOOT = f"""\
+[Unit]
+Before=basic.target
+DefaultDependencies=no
+[Service]
+Type=oneshot
+ExecStart=/bin/ip address add {ADDRESS}/24 dev eth0
+[Install]
+WantedBy=basic.target
+"""
 
 # A stand-in for kopano-search: only its name, its socket and its index directory are Kopano's.
 SEARCH = """
@@ -153,7 +165,8 @@ def test_bluemind_5(image):
         provision.fill(lab.execute, "bob")
         sh(lab, "bob", bluemind_site.INSTALLED)
         sh(lab, "alice", bluemind_site.NEW)
-        lab.copy_in("bob", "/etc/systemd/system/second-address.service", SECOND_ADDRESS_UNIT)
+        sh(lab, "alice", f"systemctl enable --now {' '.join(COMPANIONS.values())}")
+        lab.copy_in("bob", NETWORK_CONFIGURATION, FLOATING_ADDRESS_AT_BOOT.encode())
         sh(lab, "bob", "systemctl enable --now second-address; systemctl start default.target")
         account = (user.email, user.email, user.password)
         eventually(lambda: message_arrives(lab, "before", *account))
@@ -163,20 +176,6 @@ def test_bluemind_5(image):
             assert findings(lab) == {}
         eventually(lambda: has_old_mail(lab, user.email, user.password))
         message_arrives(lab, "after", *account)
-
-
-SECOND_ADDRESS_UNIT = f"""\
-[Unit]
-Before=basic.target
-DefaultDependencies=no
-ConditionPathExists=!/var/lib/postgresql.before
-[Service]
-Type=oneshot
-ExecStart=/bin/ip address add {ADDRESS}/24 dev eth0
-[Install]
-WantedBy=basic.target
-""".encode()
-"""bob's network configuration, from which the administrator removes the address at the move."""
 
 
 @pytest.mark.parametrize("tool", ["pcs", "crmsh"])
