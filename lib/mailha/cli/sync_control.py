@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 from argparse import _SubParsersAction
-from concurrent.futures import ThreadPoolExecutor
 
 from mailha.cli import sync_resource
 from mailha.common import errors
@@ -86,14 +85,9 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
         outdated.mark_current(machine, places)
         terminal.say("this node: its configuration counts as the newest, so it rejects unknown "
                      "recipients again")
-    # The new paths need the accounts that the comparison sends. But if it will probably send
-    # nothing, they need not wait for it.
-    settled_since = _settled_since(machine, places)
-    with ThreadPoolExecutor(1) as executor:
-        early_paths = executor.submit(_send_paths, machine) if settled_since else None
-        answer = control.query(machine, places.resource,
-                               {"do": "push", "force": options.force, "timeout": options.timeout},
-                               options.timeout + ANSWER_TIMEOUT)
+    answer = control.query(machine, places.resource,
+                           {"do": "push", "force": options.force, "timeout": options.timeout},
+                           options.timeout + ANSWER_TIMEOUT)
     incomplete = []
     for peer in answer["peers"]:
         problems = peer["problems"] + [{"path": difference["path"], "reason": difference["why"]}
@@ -113,31 +107,11 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
             f"{peer['node']}{': ' + peer['reason'] if peer['reason'] else ''}"
             for peer in incomplete),
             remedy=incomplete[0]["remedy"] or "'mailha sync status --all' shows the details")
-    if early_paths and _settled_since(machine, places) == settled_since:
-        failure = early_paths.result()
-    else:
-        failure = _send_paths(machine)
-    if failure:
-        terminal.say(f"warning: the standby may lack new logs and directories: {failure}")
-
-
-def _settled_since(machine: Machine, places: SyncPlaces) -> list[float]:
-    """Return Replica.settled_since() of each peer; [] unless all are settled."""
-    try:
-        times = control.query(machine, places.resource, {"do": "settled"}, ANSWER_TIMEOUT)["since"]
-    except errors.Failed:       # an earlier release has started the sender
-        return []
-    return list(times) if all(times) else []
-
-
-def _send_paths(machine: Machine) -> str:
-    """Give the standby of a site the new logs and directories. Return the error, or ""."""
-    try:
-        if machine.files.exists(contents.FILE):     # only then is the whole tool installed
+    if machine.files.exists(contents.FILE):     # only then is the whole tool installed
+        try:
             machine.children.run(["mailha", "watch", "--send-paths"], timeout=PATHS_TIMEOUT)
-    except errors.Failed as error:
-        return str(error)
-    return ""
+        except errors.Failed as error:
+            terminal.say(f"warning: the standby may lack new logs and directories: {error}")
 
 
 def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:

@@ -26,7 +26,6 @@ node_identity, withheld       which files are node-specific
 own_files                     the files that a node's own configuration names
 needed                        the files that the configuration uses, but that are not sent
 inotify, scanning, digests    find and read the changed files
-stamps, settled               recognize that nothing has changed since the last comparison
 sending, source, replica      the sender, its local files, and one thread for each peer
 link, ssh, protocol           the connection to a peer, which may run a different release
 pairing, peers                the key exchange and the list of peers

@@ -37,7 +37,7 @@ from mailha.sync.kept import CONFLICT, UNDELETED, UNSENT
 from mailha.sync.link import SyncRequest, within
 from mailha.sync.manifest import DELETION_WINDOW, Manifest
 from mailha.sync.node_identity import TEMPORARY_PATTERN
-from mailha.sync.scanning import DIRECTORY, EVERYTHING, SYMLINK, Scanner, SyncEntry, account_names
+from mailha.sync.scanning import DIRECTORY, SYMLINK, Scanner, SyncEntry, account_names
 from mailha.sync.selection import ETC_PREFIX, Selection, ancestors, select, with_local_rules
 from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
 from mailha.sync.withheld import identifying_files
@@ -101,7 +101,6 @@ class TreeComparison:
     withheld: for each path with the problem code WITHHELD, how it differs.
     newer: the same for the problem code NEWER.
     unshared: the paths that exist only on this node, stay, and are not unsent changes.
-    stamp: that of the scan, if a sender has compared everything and nothing differs; else None.
     """
 
     def __init__(self, machine: Machine, request: SyncRequest, state: SyncState,
@@ -122,8 +121,7 @@ class TreeComparison:
         self.unshared: set[str] = set()
         selection = with_local_rules(machine, request.selection)
         scanner = Scanner(machine, selection)
-        is_full = bool(request.generation) and EVERYTHING in request.whole
-        scan = scanner.scan(request.whole, is_stamped=is_full)
+        scan = scanner.scan(request.whole)
         remaining_scan = scanner.scan(
             [path for path in request.entries if path not in scan.entries], deep=False)
         self.present = {**scan.entries, **remaining_scan.entries}
@@ -131,7 +129,7 @@ class TreeComparison:
                      **remaining_scan.unstable}
         self.leftovers = [path for path in scan.left_out
                           if fnmatch(os.path.basename(path), TEMPORARY_PATTERN)]
-        local_senders = other_senders(machine, request.resource)
+        local_senders = _local_senders(machine, request.resource)
         self.skipped = self._paths_with_unknown_owner() if request.selection.site else set()
         self._directories_to_keep: set[str] = set()
         self._keep_directories_of(untouched)
@@ -152,8 +150,6 @@ class TreeComparison:
             if path not in request.entries and path not in untouched and request.covers(path) \
                     and not selection.why_not(path):
                 self._compare_absent(path)
-        differs = any((self.changed, self.gone, self.foreign, self.problems, self.leftovers))
-        self.stamp = None if differs or remaining_scan.entries or local_senders else scan.stamp
         self._protect_own_files(selection)
         self._protect_withheld(selection)
         if not request.force:
@@ -390,7 +386,7 @@ def _is_too_many(deleted: int, total: int) -> bool:
                                              or deleted > MAX_DELETED_FRACTION * total)
 
 
-def other_senders(machine: Machine, resource: str) -> dict[str, Selection]:
+def _local_senders(machine: Machine, resource: str) -> dict[str, Selection]:
     """Return the selections of the other resources that send from this node, by resource."""
     selections = {}
     for name in machine.files.names(RUN_DIRECTORY):

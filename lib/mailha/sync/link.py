@@ -11,7 +11,6 @@ these verbs, which say what the peer is to do. Other releases use the same words
 carry    receive files through rsync, together with a SyncRequest, and install them
 compare  report how it differs from a SyncRequest that comes without files; if the request has a
          generation, also apply the deletions and list the files that it needs
-confirm  report whether it is unchanged since a full comparison; see mailha.sync.settled
 hooks    run the commands that are pending after a change, such as postmap or a reload
 kept     list its copies of overwritten and deleted files
 fetch    send one file back through rsync
@@ -167,12 +166,6 @@ class SyncRequest:
         self.unknown = scan.unknown
         self.local_links = scan.local_links
 
-    def repeats(self, earlier: SyncRequest) -> bool:
-        """Return True if this request asks for the same state as an earlier one."""
-        messages = [replace(request, entries={}, session=0, revision=0).to_message()
-                    for request in (self, earlier)]
-        return messages[0] == messages[1] and self.entries == earlier.entries
-
     def covers(self, path: str) -> bool:
         """Return True if the request decides a path: it is in `entries`, or it must not exist."""
         return (EVERYTHING in self.whole or within(self.whole, path)) \
@@ -235,14 +228,6 @@ class PeerLink:
         """
         return self.query("compare", request.resource, request.to_message(), request.answer_members,
                           timeout)
-
-    def confirm(self, request: SyncRequest, timeout: float) -> dict[str, Any]:
-        """Ask the peer whether its reply to the last request, which equals this one, still holds.
-
-        Raises the same errors as query().
-        """
-        message = replace(request, entries={}).to_message()
-        return self.query("confirm", request.resource, message, protocol.CONFIRMED, timeout)
 
     def reconcile(self, places: SyncPlaces, request: SyncRequest, timeout: float,
                   before_transfer: Callable[[list[str]], None] = lambda paths: None

@@ -17,7 +17,6 @@ Release 0.1.0 appended a line in the same format for each change, and its files 
 
 from __future__ import annotations
 
-import hashlib
 import json
 import zlib
 from typing import Any, Iterable, Mapping
@@ -38,14 +37,6 @@ several small requests.
 
 _NOTHING = "-"
 """A fingerprint that matches no file."""
-
-
-def digest(machine: Machine, places: SyncPlaces) -> str:
-    """Return a digest of the manifest's file, which is quicker than parsing it; "" if it fails."""
-    try:
-        return hashlib.sha256(machine.files.read(places.manifest, LARGEST)).hexdigest()
-    except (OSError, errors.Failed):
-        return ""
 
 
 class Manifest:

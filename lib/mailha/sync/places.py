@@ -33,7 +33,6 @@ class SyncPlaces:
     control: the sender's control socket.
     ended: records why the last sender could not start.
     disk, mark, mark_unit: see mailha.sync.sent_mark.
-    settled: see mailha.sync.settled.
     unit: the name of the sender's unit.
     Raises errors.Failed for an invalid resource name.
     """
@@ -54,7 +53,6 @@ class SyncPlaces:
         self.ended = self.run_directory + "/ended"
         self.disk = self.run_directory + "/disk"
         self.mark = self.run_directory + "/mark"
-        self.settled = f"{RUN_DIRECTORY}/.settled-{resource}"
         self.mark_unit = f"mailha-sync-mark@{resource}.service"
         self.unit = f"mailha-sync@{resource}.service"
 

@@ -65,9 +65,8 @@ skipped: the files of the sender's operating system that the receiver ignores.
 problems: the paths that the receiver could not change.
 revision: that of the receiver's manifest. Earlier releases do not send it.
 """
-_SUMMARY: Members = {"conflicts": int, "unsent": int, "waiting": [str], "crowded": str,
-                     "missing": [str]}
-APPLIED_ALL: Members = {**APPLIED, **_SUMMARY}
+APPLIED_ALL: Members = {**APPLIED, "conflicts": int, "unsent": int, "waiting": [str],
+                        "crowded": str, "missing": [str]}
 """The reply to such a request if it covers all files.
 
 conflicts: the number of unreviewed copies of files that were changed on the standby.
@@ -75,10 +74,7 @@ unsent: the number of unreviewed copies of changes that were not sent before a f
 waiting: the original paths of some of those copies.
 crowded: a warning that the receiver keeps too many copies, or "".
 missing: the files in the request's "needed" that the receiver lacks.
-is_settled: True if the next comparison may be a "confirm". Earlier releases do not send it.
 """
-CONFIRMED: Members = {**_SUMMARY, "digests": COMPARED["digests"], "is_settled": bool}
-"""The reply to "confirm". If is_settled is True, the other members of the last reply still hold."""
 HOOKS: Members = {"hooks": dict}
 COPIES: Members = {"copies": [{"path": str, "when": str, "why": str, "place": str, "size": int}]}
 FETCHED: Members = {"code": int}

@@ -28,8 +28,8 @@ from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync import (accounts, catching_up, freshness, needed, outdated, pause, protocol,
-                         settled, snapshots, standby)
-from mailha.sync.comparing import AGREED, NEWER, NEWER_REASON, TreeComparison, other_senders
+                         snapshots, standby)
+from mailha.sync.comparing import AGREED, NEWER, NEWER_REASON, TreeComparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import ACCOUNTS, Hooks, run_pending
 from mailha.sync.installing import Installation
@@ -93,7 +93,7 @@ def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
     if verb in ("carry", "fetch") and len(arguments) > 1:
         return (_receive_files if verb == "carry" else _fetch)(
             machine, SyncPlaces(resource), *arguments)
-    if verb not in ("kept", "hooks", "compare", "confirm", "unsent"):
+    if verb not in ("kept", "hooks", "compare", "unsent"):
         raise invalid
     try:
         message = dict(json.loads(sys.stdin.buffer.read(MAX_REQUEST_SIZE)))
@@ -111,7 +111,7 @@ def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
     if verb == "hooks":
         return {"hooks": run_pending(machine, resource, request.selection, request.services,
                                      sysctl=request.sysctl)}
-    return confirm(machine, request) if verb == "confirm" else apply(machine, request)
+    return apply(machine, request)
 
 
 def _receive_files(machine: Machine, places: SyncPlaces, node: str, *words: str) -> dict[str, Any]:
@@ -204,7 +204,8 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
                 installation.problems.update(_newer_accounts(machine, request, manifest))
             if installation.problems.keys() <= comparison.withheld.keys():
                 state.reconciled()
-            _record_comparison(machine, places, request)
+            outdated.mark_current(machine, places)
+            freshness.record_comparison(machine, "" if request.selection.site else request.resource)
         answer = {"session": state.session, "differing": comparison.differences(),
                   "wanted": installation.wanted, "due": sorted(manifest.hooks),
                   "revision": manifest.revision,
@@ -213,44 +214,15 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
         if comparison.skipped:
             answer["skipped"] = sorted(comparison.skipped)
         if EVERYTHING in request.whole:
-            answer.update(_summary(machine, request, kept))
-        if comparison.stamp and not state.was_sender and not request.is_catch_up \
-                and settled.write(machine, places, comparison.stamp):
-            answer["is_settled"] = True
+            copies = kept.listing()
+            unreviewed = [copy for copy in copies if copy.why in NEEDS_REVIEW]
+            conflicts = sum(copy.why == CONFLICT for copy in unreviewed)
+            answer.update(
+                conflicts=conflicts, unsent=len(unreviewed) - conflicts,
+                waiting=sorted({copy.path for copy in unreviewed})[:MAX_LISTED_PATHS],
+                crowded=kept.expire(copies), missing=[
+                    path for path in request.needed if not os.path.lexists(machine.root + path)])
     return {**answer, **_digests(machine, request)}
-
-
-def confirm(machine: Machine, request: SyncRequest) -> dict[str, Any]:
-    """Repeat the last full comparison without its files, if nothing has changed on this node."""
-    places = SyncPlaces(request.resource)
-    standby.start_watch(machine, lambda _: None)
-    _admit(machine, places, request)
-    with locked(machine, places):
-        SyncState(machine, places).check(request.generation, request.session)
-        needs_account = request.selection.site and accounts.can_create_system_account(machine)
-        is_settled = not needs_account and not other_senders(machine, request.resource) \
-            and settled.holds(machine, places, request)
-        if is_settled:
-            _record_comparison(machine, places, request)
-        summary = _summary(machine, request, KeptCopies(machine, places))
-    return {"is_settled": is_settled, **summary, **_digests(machine, request)}
-
-
-def _record_comparison(machine: Machine, places: SyncPlaces, request: SyncRequest) -> None:
-    """Record that this node has all files of the sender now."""
-    outdated.mark_current(machine, places)
-    freshness.record_comparison(machine, "" if request.selection.site else request.resource)
-
-
-def _summary(machine: Machine, request: SyncRequest, kept: KeptCopies) -> dict[str, Any]:
-    """Return the members that only the reply to a full comparison has."""
-    copies = kept.listing()
-    unreviewed = [copy for copy in copies if copy.why in NEEDS_REVIEW]
-    conflicts = sum(copy.why == CONFLICT for copy in unreviewed)
-    missing = [path for path in request.needed if not os.path.lexists(machine.root + path)]
-    return {"conflicts": conflicts, "unsent": len(unreviewed) - conflicts,
-            "waiting": sorted({copy.path for copy in unreviewed})[:MAX_LISTED_PATHS],
-            "crowded": kept.expire(copies), "missing": missing}
 
 
 def _digests(machine: Machine, request: SyncRequest) -> dict[str, Any]:

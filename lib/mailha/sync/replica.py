@@ -4,14 +4,14 @@
 Each peer has its own thread, so that a slow or dead peer does not delay the others. A changed file
 is sent immediately. A full comparison of the content runs at startup, every 30 seconds and after
 each failure. Only that comparison finds every difference, and it also reverts changes made on the
-peer. It reads no file while the stamps of both nodes prove that nothing has changed.
+peer.
 """
 
 from __future__ import annotations
 
 import threading
 import time
-from typing import Any, Collection, Mapping, NamedTuple
+from typing import Any, Collection, Mapping
 
 from mailha.agent import internal_error
 from mailha.common import errors
@@ -20,7 +20,7 @@ from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest, require_rsync
 from mailha.sync.peers import Peer
 from mailha.sync.protocol import HOOKS, PeerFailed, Refused
-from mailha.sync.scanning import EVERYTHING, TooManyPaths
+from mailha.sync.scanning import EVERYTHING
 from mailha.sync.source import SyncSource
 
 COMPARE_INTERVAL = 30.0
@@ -46,15 +46,6 @@ UNREACHABLE, REFUSED, PAUSED = "unreachable", "refused", "paused"
 
 class Paused(errors.Failed):
     """Replication is paused."""
-
-
-class _Settled(NamedTuple):
-    """A full comparison that has found nothing to do. agreement: see SyncSource.agreement()."""
-
-    request: SyncRequest
-    answer: Mapping[str, Any]
-    agreement: str
-    time: float
 
 
 class Replica(threading.Thread):
@@ -96,7 +87,6 @@ class Replica(threading.Thread):
         self._source = source
         self._link = PeerLink(source.machine, peer, source.places.resource)
         self._session = 0
-        self._settled: _Settled | None = None
         self._pending_hooks: list[str] = []
         self._changed = threading.Condition()
         # The paths to send, each with the monotonic time of its first change. The path EVERYTHING
@@ -169,11 +159,6 @@ class Replica(threading.Thread):
     def connected(self) -> bool:
         """True if the peer accepts changes."""
         return self.state in (IN_STEP, BEHIND)
-
-    def settled_since(self) -> float:
-        """Return since when the comparisons have found nothing to do; 0 if the last one has."""
-        settled = self._settled
-        return settled.time if settled else 0.0
 
     def present_state(self) -> str:
         """Return the state, which is IN_STEP only if every known change has arrived."""
@@ -253,32 +238,15 @@ class Replica(threading.Thread):
         compare: True to ask the peer first which files it needs.
         """
         places, paths = self._source.places, list(request.entries)
-        settled, self._settled = self._settled, None
         if compare:
             require_rsync()
             request.force, self._force = self._force, False
-            if settled and request.session and self._confirm(request, settled):
-                return
             answer = self._link.reconcile(places, request, ANSWER_TIMEOUT, self._count_as_unsent)
         elif paths:
             answer = self._link.send(places, request, paths, ANSWER_TIMEOUT)
         else:
             answer = self._link.compare(request, ANSWER_TIMEOUT)
-        self._agree(request, answer)
-        if answer.get("is_settled") and (agreement := self._source.agreement()):
-            self._settled = _Settled(request, answer, agreement, time.monotonic())
         self._process_reply(request, answer)
-
-    def _confirm(self, request: SyncRequest, settled: _Settled) -> bool:
-        """Finish a full comparison and return True, if neither node has changed since the last."""
-        if not request.repeats(settled.request) or self._source.agreement() != settled.agreement:
-            return False
-        answer = self._link.confirm(request, ANSWER_TIMEOUT)
-        if answer["is_settled"]:
-            self._settled = settled
-            self._source.mark.add(())
-            self._process_reply(request, {**settled.answer, **answer})
-        return bool(answer["is_settled"])
 
     def _count_as_unsent(self, paths: list[str]) -> None:
         """Record the differences that a comparison has found. They may have caused no event."""
@@ -286,20 +254,16 @@ class Replica(threading.Thread):
         with self._changed:
             self._in_flight = {**dict.fromkeys(paths, now), **self._in_flight}
 
-    def _agree(self, request: SyncRequest, answer: Mapping[str, Any]) -> None:
-        """Record which files of a request the peer has now."""
-        failed = {item["path"] for item in answer["problems"]}
-        withheld = {item["path"] for item in answer["problems"] if item["code"] == WITHHELD}
-        skipped = withheld.union(answer["skipped"])
-        self._source.agree(self.node, request, failed.union(answer["wanted"], skipped), skipped,
-                           int(answer.get("revision", 0)))
-
     def _process_reply(self, request: SyncRequest, answer: Mapping[str, Any]) -> None:
         """Update the state from the peer's reply to a request."""
         self._session, self._pending_hooks = answer["session"], answer["due"]
         self.failed_hooks = {name: reason for name, reason in self.failed_hooks.items()
                              if name in answer["due"]}
         problems = {item["path"]: (item["code"], item["reason"]) for item in answer["problems"]}
+        skipped = {*answer["skipped"],
+                   *(path for path, (code, _) in problems.items() if code == WITHHELD)}
+        self._source.agree(self.node, request, {*problems, *answer["wanted"], *skipped}, skipped,
+                           int(answer.get("revision", 0)))
         self.problems = {**self._undecided_problems(request), **problems}
         if EVERYTHING in request.whole:
             self._source.record_newer(self.node, self.newer())
@@ -343,7 +307,6 @@ class Replica(threading.Thread):
         refusal = error.refusal if isinstance(error, Refused) else ""
         self.replaced = refusal == "replaced"
         self._session = 0
-        self._settled = None
         if not isinstance(error, (Paused, Refused)):
             self._link.close()
         with self._changed:
@@ -351,7 +314,7 @@ class Replica(threading.Thread):
             self._in_flight = {}
             self._failed_at = time.monotonic()
             self._set_state(PAUSED if isinstance(error, Paused) or refusal == "busy" else
-                            REFUSED if refusal or isinstance(error, TooManyPaths) else
+                            REFUSED if refusal else
                             BEHIND if isinstance(error, PeerFailed) else UNREACHABLE, error)
 
     def _set_state(self, state: str, trouble: errors.MailhaError | None = None) -> None:

@@ -60,9 +60,7 @@ class SyncReport:
         """Return the handlers for the control socket, by request name."""
         return {"monitor": self._monitor, "status": lambda request: self.status(),
                 "push": self._push, "verify": self._push, "flush": self._flush,
-                "pause": self._pause, "resume": self._resume, "reload": self._reload,
-                "settled": lambda request: {
-                    "since": [replica.settled_since() for replica in self.replicas]}}
+                "pause": self._pause, "resume": self._resume, "reload": self._reload}
 
     def status(self) -> dict[str, Any]:
         """Return the full status, for `mailha sync status`."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Scan the selected files, directories and links, and compute a fingerprint for each.
 
-A scan reads the content, because two writes of the same length within one second leave the same
-timestamp and size. (For the exceptions, see mailha.sync.digests and .stamps.) A file that changes
+The content is always read, because two writes of the same length within one second leave the same
+timestamp and size. (profile=site makes one exception; see mailha.sync.digests.) A file that changes
 during the scan counts as unknown, so the peer leaves its own version alone. Sockets, FIFOs and
 devices are skipped. So are other file systems mounted inside a selected directory: they are not
 this node's configuration, and reading a network file system hangs if its server is down.
@@ -14,7 +14,6 @@ down.
 
 from __future__ import annotations
 
-import copy
 import errno
 import fcntl
 import hashlib
@@ -22,10 +21,7 @@ import os
 import stat
 import struct
 import time
-from collections import Counter
-from contextlib import suppress
-from itertools import filterfalse
-from typing import Any, Iterable, Iterator, Mapping, NamedTuple
+from typing import Any, Iterable, Mapping, NamedTuple
 
 from mailha.common import errors
 from mailha.node import mounts
@@ -35,7 +31,6 @@ from mailha.sync.node_identity import Identity
 from mailha.sync.protocol import known_members
 from mailha.sync.safe_paths import OPEN_DIRECTORY, SELINUX_LABEL, is_replicated_attribute, parent
 from mailha.sync.selection import Selection, is_valid_path, local_target
-from mailha.sync.stamps import Stamp, StampDraft, digest_of
 
 FILE, DIRECTORY, SYMLINK = "file", "directory", "symlink"
 
@@ -44,9 +39,6 @@ EVERYTHING = "/"
 
 LARGEST_FILE = 64 << 20
 """The size limit in bytes. A larger file is not configuration."""
-
-MAX_PATHS = 200_000
-"""The limit for the number of replicated paths. Each takes about 2 KiB of memory on both nodes."""
 
 OPEN_FILE_DELAY = 10.0
 """How long a file that is open for writing is skipped after its last change, in seconds.
@@ -59,10 +51,6 @@ _ACL_LINE = struct.Struct("<HHI")               # posix_acl_xattr.h: tag, permis
 _ACL_USER, _ACL_GROUP = 0x02, 0x08              # the tags that have a uid or gid
 
 _READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
-
-
-class TooManyPaths(errors.Failed):
-    """The selection has more than MAX_PATHS paths, so nothing is sent."""
 
 
 class SyncEntry(NamedTuple):
@@ -120,13 +108,9 @@ class Scan:
     identifying: the paths that are withheld (not sent) because the file contains this node's name
         or address, each with that name or address.
     local_links: the links whose targets stay on this node, each with its target.
-    draft: collects the stamp, if the caller wants one.
-    stamp: None if the scan has none.
     """
 
     def __init__(self) -> None:
-        self.draft: StampDraft | None = None
-        self.stamp: Stamp | None = None
         self.parent_missing: set[str] = set()
         self.entries: dict[str, SyncEntry] = {}
         self.identifying: dict[str, str] = {}
@@ -167,96 +151,31 @@ class Scanner:
         self._groups: dict[int, str] = {}
         self._mounted: frozenset[str] = frozenset()
 
-    def scan_again(self, earlier: Scan | None) -> Scan:
-        """Scan everything, unless the stamp of an earlier result holds. Raises errors.Failed."""
-        if earlier is None or earlier.stamp is None or not self.is_unchanged(earlier.stamp):
-            self._read_tables()
-            self._require_few_paths()
-            return self.scan(is_stamped=True)
-        result = copy.copy(earlier)
-        result.local_links = {}     # their targets are not in the stamp
-        self._add_local_links(result, mounts.mounts(self._machine))
-        return result
-
-    def is_unchanged(self, stamp: Stamp) -> bool:
-        """Return True if a full scan would repeat the one with this stamp. Raises errors.Failed."""
-        self._read_tables()
-        return stamp.holds(self._root, self._context())
-
-    def _read_tables(self) -> mounts.MountTable | None:
-        """Read the accounts, and return the mounts unless another directory is scanned."""
+    def scan(self, paths: Iterable[str] = (EVERYTHING,), *, deep: bool = True) -> Scan:
+        """Scan the given paths, recursively if `deep` is True. Raises errors.Failed."""
+        result, paths = Scan(), list(paths)
+        digests = self._digests = DigestCache(self._machine) if (
+            self._selection.site and self._identity is None and EVERYTHING in paths
+            and self._root == self._machine.root) else None
         self._users = account_names(self._machine, "/etc/passwd")
         self._groups = account_names(self._machine, "/etc/group")
         table = mounts.mounts(self._machine) if self._root == self._machine.root else None
         if table is not None:
             self._mounted = table.points()
-        return table
-
-    def _context(self) -> str:
-        """Return a digest of all that decides the result of a scan, other than the files."""
-        selection, identity = self._selection, self._identity
-        mounted = sorted(point for point in self._mounted if not selection.why_not(point))
-        real_roots = [os.path.realpath(os.path.dirname(self._root + root))
-                      for root in selection.roots]
-        names = [identity.name, *sorted(identity.addresses)] if identity else []
-        parts = (selection.to_message(), self._users, self._groups, mounted, real_roots, names)
-        return digest_of(map(repr, parts))
-
-    def _require_few_paths(self) -> None:
-        """Raise TooManyPaths beyond MAX_PATHS. This reads only names, so it is quick."""
-        counts: Counter[str] = Counter()
-        total = 0
-        for path in self._selected_paths():
-            counts["/".join(path.split("/", 3)[:3])] += 1
-            total += 1
-            if total > MAX_PATHS:
-                [(directory, count)] = counts.most_common(1)
-                raise TooManyPaths(
-                    f"config-sync copies at most {MAX_PATHS} paths, and {directory} alone has "
-                    f"{count} or more", remedy="move the data to the mail disk, or 'exclude' it")
-
-    def _selected_paths(self) -> Iterator[str]:
-        for root in self._selection.directories:
-            if os.path.islink(self._root + root):
-                continue
-            for subdirectories, files in _listings(self._root, root):
-                subdirectories[:] = [path for path in subdirectories if path not in self._mounted
-                                     and not self._selection.why_not(path)]
-                yield from subdirectories
-                yield from filterfalse(self._selection.why_not, files)
-
-    def scan(self, paths: Iterable[str] = (EVERYTHING,), *, deep: bool = True,
-             is_stamped: bool = False) -> Scan:
-        """Scan the given paths, recursively if `deep` is True. Raises errors.Failed.
-
-        is_stamped: True to give the result a stamp if that is possible.
-        """
-        result, paths = Scan(), list(paths)
-        digests = self._digests = DigestCache(self._machine) if (
-            self._selection.site and self._identity is None and EVERYTHING in paths
-            and self._root == self._machine.root) else None
-        table = self._read_tables()
-        result.draft = StampDraft(self._context()) if is_stamped else None
         for path in dict.fromkeys(root for path in paths for root in (
                 self._selection.roots if path == EVERYTHING else (path,))):
             try:
                 with parent(self._root, path) as (directory, name):
                     self._walk(result, directory, name, path, deep, path in self._selection.roots)
             except FileNotFoundError:
-                if result.draft:
-                    result.draft.add(os.path.dirname(path), None)
                 if self._selection.is_listed(path):
                     result.parent_missing.add(path)
             except OSError as error:
-                result.draft = None
                 self._record_unreachable(result, path, error)
         if digests is not None:
             digests.save()
         if table is not None:
             self._add_local_links(result, table)
-        if result.draft and not result.unstable:
-            result.stamp = result.draft.finish()
-        result.draft = None
         return result
 
     def _add_local_links(self, result: Scan, table: mounts.MountTable) -> None:
@@ -291,11 +210,7 @@ class Scanner:
                 reason = "another file system is mounted there"
             if reason and not (is_directory and self._selection.is_ancestor(path)):
                 result.left_out[path] = reason
-                if result.draft and is_root:        # no directory in the stamp has its name
-                    result.draft.add(path, status)
                 return
-            if result.draft:
-                result.draft.add(path, status)
             if not reason:
                 self._add_entry(result, directory, name, path, status)
             if is_directory and deep:
@@ -306,8 +221,7 @@ class Scanner:
                 finally:
                     os.close(descriptor)
         except FileNotFoundError:
-            if result.draft:
-                result.draft.add(path, None)
+            pass
         except OSError as error:
             result.unstable[path] = error.strerror or "it cannot be read"
 
@@ -325,7 +239,7 @@ class Scanner:
                 and is_open_for_writing(self._root + path):
             result.unstable[path] = "a process is writing to it"
         else:
-            entry, content = self._read(directory, name, path, kind, result.draft)
+            entry, content = self._read(directory, name, path, kind)
             if entry is None:
                 result.unstable[path] = "it changed while it was being read"
                 return
@@ -337,7 +251,7 @@ class Scanner:
             else:
                 result.entries[path] = entry
 
-    def _read(self, directory: int, name: str, path: str, kind: str, draft: StampDraft | None
+    def _read(self, directory: int, name: str, path: str, kind: str
               ) -> tuple[SyncEntry | None, bytes]:
         """Return the entry (None if the file is changing) and the content or link target."""
         if kind == SYMLINK:
@@ -345,8 +259,6 @@ class Scanner:
             return self._entry(path, kind, status, target=target), os.fsencode(target)
         descriptor = os.open(name, _READ_FLAGS, dir_fd=directory)
         try:
-            if draft and kind == FILE:
-                draft.exclude_writers(descriptor)
             status = os.fstat(descriptor)
             content, digests = b"", self._digests
             digest = digests.get(status) if digests and kind == FILE else ""
@@ -397,24 +309,6 @@ class Scanner:
         return "\n".join(f"{tag}:{permissions}:{name}"
                          for tag, name, permissions in sorted(lines)
                          ).encode("utf-8", "surrogateescape")
-
-
-def _listings(root: str, top: str) -> Iterator[tuple[list[str], list[str]]]:
-    """Yield the subdirectories and the other paths of each directory, without following a link.
-
-    As with os.walk(), the caller may shorten the first list.
-    """
-    pending = [top]
-    while pending:
-        directory = pending.pop()
-        subdirectories: list[str] = []
-        others: list[str] = []
-        with suppress(OSError), os.scandir(root + directory) as entries:    # the scan reports it
-            for entry in entries:
-                is_directory = entry.is_dir(follow_symlinks=False)
-                (subdirectories if is_directory else others).append(f"{directory}/{entry.name}")
-        yield subdirectories, others
-        pending += subdirectories
 
 
 def is_open_for_writing(path: str) -> bool:

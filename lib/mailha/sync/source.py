@@ -17,9 +17,8 @@ from mailha.sync.generation import SyncState, locked
 from mailha.sync.inotify import DirectoryWatcher
 from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
-from mailha.sync.manifest import digest as manifest_digest
 from mailha.sync.pause import Pause
-from mailha.sync.scanning import EVERYTHING, Scan, Scanner
+from mailha.sync.scanning import EVERYTHING, Scanner
 from mailha.sync.sent_mark import MarkKeeper
 from mailha.sync.settings import SyncPlaces, SyncSettings
 
@@ -64,7 +63,6 @@ class SyncSource:
         self._agreed: dict[str, dict[str, str | None]] = {}
         self._fully_synced_peers: set[str] = set()
         self._revision: int | None = None       # from the last reply
-        self._last_scan: Scan | None = None     # of everything
         self._exporter = AccountExporter(machine)
         self._last_current = outdated.last_current(machine, self.places)
         self._select(self.settings)
@@ -155,10 +153,9 @@ class SyncSource:
                               list(profile.services) if profile else [],
                               current_settings.apply_sysctl,
                               whole=whole, revision=self._revision or 0)
-        scan = scanner.scan_again(self._last_scan) if EVERYTHING in whole else scanner.scan(whole)
+        scan = scanner.scan(whole)
         request.set_entries(scan)
         if EVERYTHING in whole:
-            self._last_scan = scan
             self.withheld, self.files = scan.withheld, len(scan.entries)
             used_by = needed.find(self.machine, selected, scan)
             self.used_by = used_by
@@ -203,10 +200,6 @@ class SyncSource:
             except errors.MailhaError as error:
                 self._record_error = str(error)
         self.mark.add(())
-
-    def agreement(self) -> str:
-        """Return a text that changes with the manifest; "" if agree() must be called again."""
-        return "" if self._record_error else manifest_digest(self.machine, self.places)
 
     def record_newer(self, node: str, paths: list[str]) -> None:
         """Record which paths a full comparison has found to be newer on a peer."""
