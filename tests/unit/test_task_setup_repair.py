@@ -31,19 +31,16 @@ class LiveFacts:
     def __init__(self, machine):
         self._machine = machine
 
-    def keys(self):
-        return ["site"]
-
-    def __getitem__(self, name):
+    def items(self):
         unknown = []
         facts = site_check.collect(self._machine, None, self._machine.name, unknown)
         assert not unknown
-        return facts
+        return [("site", facts)]
 
 
 @pytest.fixture
 def pair(monkeypatch):
-    def add_inventory(machine, cib, node, site, facts):
+    def add_inventory(machine, cib, node, site, facts, packages):
         facts.listed = ["postfix"]
 
     pair = serving_pair(recipient="")
