@@ -41,7 +41,8 @@ def require_suitable(machine: Machine, view: View, settings: WatchSettings) -> N
     if not settings.test_mailbox or not settings.test_password:
         raise errors.Failed(
             "without a test mailbox, it is unknown whether mail flows after a switchover",
-            remedy=f"set test-mailbox and test-password in {watch_settings.FILE} on both nodes",
+            remedy="add one with 'mailha setup', or set test-mailbox and test-password in "
+            f"{watch_settings.FILE} on both nodes",
         )
     fencing = view.situation.fencing
     if fencing.reason:
