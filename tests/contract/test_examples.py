@@ -643,7 +643,7 @@ def test_split_leaves_gives_every_service_to_one_resource(loaded: Examples) -> N
     services = [name for resource in ("kopano_services", "kopano_gateway", "kopano_ical")
                 for name in clusterplan.parameters(
                     loaded["split-leaves"], resource)["services"].split()]
-    assert sorted(services) == ["dagent", "gateway", "ical", "monitor", "server", "spooler"]
+    assert " ".join(sorted(services)) == "dagent gateway ical monitor search server spooler"
 
 
 @pytest.mark.parametrize("example", fencing_variants([*FENCED, *LEVELS]))
