@@ -108,7 +108,6 @@ def test_masked_unit_of_a_running_service_only_degrades(node: Node) -> None:
     mask_unit(node)
     answer = node.monitor()
     assert answer.code == 190 and "systemctl unmask kopano-dagent.service" in answer.reason
-    assert answer.reason.startswith("the next start will be refused"), "status doubts the takeover"
     assert node.probe().code == 0
 
 

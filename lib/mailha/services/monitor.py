@@ -12,7 +12,6 @@ import functools
 import shlex
 from typing import Collection
 
-from mailha.agent import next_start
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node import mounts
@@ -159,14 +158,11 @@ def check_services(machine: Machine, group: Group, states: list[Health]) -> None
     if not not_ready:
         missing = [state for state in states if state.missing]
         if missing:
-            # The service is running, so leave it alone.
-            required = [state for state in missing if group.required(state.service)]
-            first = (required or missing)[0]
-            reason = f"{first.service.unit} is {first.unit.load if first.unit else 'missing'}"
-            if required:
-                raise next_start.degraded(reason, _remedy_for_missing(first))
-            raise errors.Degraded(f"{first.service.name} is running, but {reason}, so the next "
-                                  "start would leave it out", remedy=_remedy_for_missing(first))
+            # The service is running, so leave it alone. But the next start would fail.
+            raise errors.Degraded(
+                f"{missing[0].service.name} is running, but its unit {missing[0].service.unit} is "
+                f"{missing[0].unit.load if missing[0].unit else ''}, so the next start would fail",
+                remedy=_remedy_for_missing(missing[0]))
         return
     if len(not_ready) == len(states) and health.is_stopped(machine, group, states):
         missing_units = [state for state in states
