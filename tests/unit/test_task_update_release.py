@@ -140,9 +140,15 @@ def test_failed_dump_leaves_no_file_and_does_not_move_the_site(monkeypatch, size
         pair.alice.write(ran.environment["file"].removeprefix(pair.alice.root), "x" * size)
         return ChildResult(2, stderr=b"Lost connection")
 
+    def measure(machine, directories, *arguments):
+        if directories == [release_dump.DIRECTORY]:
+            return [space.Space("/", 0, 1000, 0, 0, 0)]
+        return measure_others(machine, directories, *arguments)
+
     pair = half_upgraded()
     pair.alice.children.answer(["prlimit"], function=dump)
-    monkeypatch.setattr(space, "measure", lambda *arguments: [space.Space("/", 0, 1000, 0, 0, 0)])
+    measure_others = space.measure
+    monkeypatch.setattr(space, "measure", measure)
     assert text in run(pair, "bob", 1) and pair.cluster.active == "alice"
     assert pair.alice.files.names(release_dump.DIRECTORY) == []
 

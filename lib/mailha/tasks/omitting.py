@@ -24,7 +24,7 @@ from mailha.site.places import is_within
 from mailha.steps.databases import locate
 from mailha.tasks.description import Description, OmittedFiles
 
-_KINDS = ("mariadb", "postgresql")
+_KINDS = {"mariadb", "postgresql"}
 
 
 def data_directories(
