@@ -223,16 +223,6 @@ def test_missing_program_is_reported_and_a_hung_disk_does_not_hold_the_check():
     assert not problem.is_certain and "timed out" in problem.reason
 
 
-def test_deleted_unit_file_is_reported_while_systemd_still_has_the_unit():
-    machine, path = FakeMachine(), "/usr/lib/systemd/system/filter.service"
-    properties = {"sub": "running", "files": [path], "outdated": True}
-    machine.systemd.add("filter.service", FakeUnit(active="active", properties=properties))
-    [problem] = collect(machine, "filter")
-    assert problem.is_certain and problem.reason == f"{path} does not exist"
-    machine.files.put(path, "[Service]")
-    assert not collect(machine, "filter")
-
-
 @pytest.mark.parametrize("name, is_certain", [("own.conf", False), ("zz-mailha.conf", True)])
 def test_failure_without_the_administrators_variables_is_unknown(name, is_certain):
     drop_in = f"/etc/systemd/system/opendkim.service.d/{name}"

@@ -226,6 +226,40 @@ def test_unit_file_that_differs_on_the_standby_is_reported_until_it_is_copied(pa
     assert not pair.findings()
 
 
+@pytest.mark.parametrize("is_reloaded", [False, True])
+def test_unit_file_that_both_nodes_have_lost_puts_the_takeover_in_doubt(pair, is_reloaded):
+    path = "/usr/lib/systemd/system/postfix.service"
+    pair.bob.put(path, "[Service]")
+    pair.bob.start("postfix")
+    unit = f"Id=postfix.service\nFragmentPath={path}\n".encode()
+    pair.bob.machine.children.answer(["systemctl", "show"], stdout=unit)
+    pair.minute()
+    pair.bob.remove(path)
+    if is_reloaded:
+        forgotten = b"Id=postfix.service\nFragmentPath=\n"
+        pair.bob.machine.children.answer(["systemctl", "show"], stdout=forgotten)
+    assert pair.texts() == [
+        f"{node} lacks {path}, with which postfix.service was started" for node in ("bob", "alice")
+    ]
+    assert_in_doubt(pair.findings())
+    for node in pair.bob, pair.alice:
+        node.put(path, "[Service]")
+    assert not pair.findings()
+
+
+def test_deleted_log_directory_stops_a_switchover_only_if_the_standby_lacks_it_too(pair):
+    rotated, temporary = "/var/log/mail.log.1 (deleted)", "/tmp/work/x.log (deleted)"
+    pair.bob.put("/var/log/")
+    pair.bob.start("postfix", writes=["/var/log/filter/main.log (deleted)", rotated, temporary])
+    assert_in_doubt(pair.findings())
+    pair.alice.put("/var/log/filter/")
+    [finding] = findings = pair.findings()
+    assert finding.found == "bob lacks /var/log/filter, with which postfix.service was started"
+    assert not readiness(findings, "alice").switchover
+    pair.bob.put("/var/log/filter/")
+    assert not pair.findings()
+
+
 def test_second_local_disk_is_no_mail_disk_but_a_pool_of_the_cluster_is(pair):
     pair.bob.mount("/srv/fast", "xfs")
     pair.bob.start("cyrus-imapd", writes=["/srv/fast/index"])

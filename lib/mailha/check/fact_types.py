@@ -104,12 +104,13 @@ class UsedFacts:
     """What the site uses on one node. It is also the question to another node.
 
     packages: the versions of the files' packages.
-    workspaces: see mailha.check.used_files.Observation.
+    workspaces, deleted: see mailha.check.used_files.Observation.
     """
 
     files: dict[str, UsedFile] = field(default_factory=dict)
     packages: dict[str, str] = field(default_factory=dict)
     workspaces: list[str] = field(default_factory=list)
+    deleted: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass

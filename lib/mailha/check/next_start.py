@@ -96,18 +96,13 @@ def _test_needs(machine: Machine, program: str, unit: Unit, timeout: float) -> N
 
 
 def _test_program(machine: Machine, unit: Unit, timeout: float) -> None:
-    """Look for the file and the program of a unit. Raises the same errors as config_tests.run()."""
+    """Look for the program of a unit. Raises the same errors as config_tests.run()."""
 
-    def search() -> bytes:  # in a child, because either may be on a disk that hangs
-        # systemd forgets a deleted unit only at its next reload, and each start may cause one.
-        if unit.outdated and unit.files and not machine.files.exists(unit.files[0]):
-            return os.fsencode(unit.files[0])
+    def search() -> bytes:  # in a child, because it may be on a disk that hangs
         return os.fsencode(start_needs.missing_program(machine, unit))
 
     if path := os.fsdecode(machine.children.bounded(search, timeout=timeout)):
         remedy = f"install it again, or correct {unit.name}"
-        if path in unit.files:
-            remedy = "restore it, or install its package again"
         raise errors.NotAllowedHere(f"{path} does not exist", remedy=remedy)
 
 

@@ -71,7 +71,7 @@ def collect(machine: Machine, cib: Cib, packages: PackageReader | None = None) -
             files[path] = UsedFile(sighting.unit, sighting.is_written, package=package)
     data = _data_directories(machine, cib)
     if not files and not data:
-        return UsedFacts(workspaces=sorted(observation.workspaces))
+        return UsedFacts(workspaces=sorted(observation.workspaces), deleted=observation.deleted)
 
     def compare_used_files() -> bytes:
         own = OwnDisks(machine, cib)
@@ -89,6 +89,7 @@ def collect(machine: Machine, cib: Cib, packages: PackageReader | None = None) -
     names = {file.package for file in facts.files.values() if file.package}
     facts.packages = pause.versions(machine, sorted(names))
     facts.workspaces = sorted(observation.workspaces)
+    facts.deleted = observation.deleted
     return facts
 
 
@@ -191,6 +192,8 @@ def answer(
     def compare_used_files() -> bytes:
         own = OwnDisks(machine, cib)
         states = {path: _state(machine, own, path, file) for path, file in used.files.items()}
+        for path in used.deleted:
+            states[path] = _state(machine, own, path, UsedFile("", is_written=False))
         return json.dumps(states).encode()
 
     states = json.loads(machine.children.bounded(compare_used_files, timeout=TIMEOUT))
@@ -328,6 +331,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
         files = _without_reported(facts, facts.used.files)
         replies = [reply for reply in situation.replies if reply.active == active]
         yield from _local_data(situation.cib, files, replies or [Reply()], active)
+        yield from _deleted(facts.used.deleted, replies, active)
         for reply in replies:
             standby = situation.facts[reply.node]
             if not _is_updating(facts, standby):
@@ -384,6 +388,21 @@ def _local_data(
         else:
             why = "After a failover, this data is missing or out of date."
             yield Finding(catalog.SITE_DATA, WARNING, text, why, remedy, active)
+
+
+def _deleted(deleted: dict[str, str], replies: list[Reply], active: str) -> Iterator[Finding]:
+    """Yield what a running service has lost, for the active node and each node that lacks it."""
+    for path, user in sorted(deleted.items()):
+        lacking = [reply.node for reply in replies if reply.states.get(path) == ABSENT]
+        for node in (active, *lacking):
+            yield Finding(
+                catalog.PATH_MISSING,
+                WARNING,
+                printable(f"{node} lacks {path}, with which {_describe(user)} was started"),
+                f"The service is still running, but may not start again on {node}.",
+                "restore it with its owner and mode, or install its package again",
+                node,
+            )
 
 
 def _lacking(

@@ -58,6 +58,8 @@ _is_disposable = matcher(
 )
 """Matches logs, temporary files and caches, which each node has for itself."""
 
+_is_log = matcher(["/var/log/*"])
+
 _NO_DIRECTORY = ("/", "/dev")
 """The kernel names anonymous memory as if it were a deleted file there."""
 
@@ -83,10 +85,14 @@ class Observation:
     """What the site has used on this node.
 
     workspaces: the directories in which it keeps logs and temporary files, each with the last time.
+    unit_files: the file of each running unit. systemd forgets a deleted one at its next reload.
+    deleted: what a running unit needs at a start, and is gone; each with that unit.
     """
 
     files: dict[str, Sighting] = field(default_factory=dict)
     workspaces: dict[str, float] = field(default_factory=dict)
+    unit_files: dict[str, str] = field(default_factory=dict)
+    deleted: dict[str, str] = field(default_factory=dict)
 
 
 def observe(machine: Machine, cib: Cib) -> Observation:
@@ -172,25 +178,47 @@ def _update(machine: Machine, own: OwnDisks, patterns: list[str], observation: O
     for path, time in list(observation.workspaces.items()):
         if now - time > MEMORY or not os.path.isdir(machine.root + path):
             del observation.workspaces[path]
+    observation.deleted.clear()
     for unit, of_unit in processes.items():
         for file in _files_of_unit(machine, of_unit):
-            if file.is_deleted or is_disposable(file.path):
+            if _has_lost_its_directory(machine, own, file):
+                observation.deleted[os.path.dirname(file.path)] = unit
+            elif file.is_deleted or is_disposable(file.path):
                 _add_workspace(machine, own, file, now, observation.workspaces)
             elif _is_kept_here(machine, own, file.path):
                 _add_file(file, unit, now, observation.files)
-    for unit, path in _unit_files(machine, own, processes.keys() - {PACEMAKER}).items():
-        _add_file(OpenFile(path, is_written=False, is_deleted=False), unit, now, observation.files)
+    names = processes.keys() - {PACEMAKER}
+    observation.unit_files = _unit_files(machine, own, names, observation.unit_files)
+    for unit, path in observation.unit_files.items():
+        if not os.path.lexists(machine.root + path):
+            observation.deleted[path] = unit
+        elif _is_kept_here(machine, own, path):
+            unit_file = OpenFile(path, is_written=False, is_deleted=False)
+            _add_file(unit_file, unit, now, observation.files)
 
 
-def _unit_files(machine: Machine, own: OwnDisks, names: set[str]) -> dict[str, str]:
+def _has_lost_its_directory(machine: Machine, own: OwnDisks, file: OpenFile) -> bool:
+    """Return True for an open log that the next start could not create again."""
+    if not (file.is_deleted and file.is_written and _is_log(file.path)):
+        return False
+    directory = os.path.dirname(file.path)
+    return own.is_on_disk(directory) and not os.path.lexists(machine.root + directory)
+
+
+def _unit_files(
+    machine: Machine, own: OwnDisks, names: set[str], earlier: dict[str, str]
+) -> dict[str, str]:
     """Return the file of each unit. systemd reads it for the service, and does not keep it open."""
-    paths = {}
+    paths = {name: path for name, path in earlier.items() if name in names}
     with suppress(errors.Failed):  # the next look asks again
         for unit in units.show(machine, sorted(names), "Id,FragmentPath"):
-            path = unit.get("FragmentPath") and own.resolve(unit["FragmentPath"])
-            if path and not is_disposable(path) and _is_kept_here(machine, own, path):
-                paths[unit["Id"]] = path
-    return paths
+            if unit.get("FragmentPath"):
+                paths[unit["Id"]] = own.resolve(unit["FragmentPath"])
+    return {name: path for name, path in paths.items() if _is_lasting(own, path)}
+
+
+def _is_lasting(own: OwnDisks, path: str) -> bool:
+    return bool(path) and own.is_on_disk(path) and not is_disposable(path)
 
 
 def _add_workspace(

@@ -158,10 +158,10 @@ def check_services(machine: Machine, group: Group, states: list[Health]) -> None
     if not not_ready:
         missing = [state for state in states if state.missing]
         if missing:
-            # The service is running, so leave it alone. But the next start would fail.
+            # The service is running, so leave it alone.
             raise errors.Degraded(
                 f"{missing[0].service.name} is running, but its unit {missing[0].service.unit} is "
-                f"{missing[0].unit.load if missing[0].unit else ''}, so the next start would fail",
+                f"{missing[0].unit.load if missing[0].unit else ''}, so it could not start again",
                 remedy=_remedy_for_missing(missing[0]))
         return
     if len(not_ready) == len(states) and health.is_stopped(machine, group, states):
