@@ -16,8 +16,8 @@ from mailha.node import space
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.services.contents import MAILSERVER, MTA, Contents, SiteUnit
-from mailha.site.backup import layout, needed
-from mailha.tasks import saving
+from mailha.site.backup import layout
+from mailha.tasks import needed_databases, saving
 from mailha.tasks.description import Description
 
 ALL = ["mariadb", "postgresql@15-main", "slapd", "redis-server"]
@@ -35,7 +35,7 @@ def needs(server="dovecot", units=(POSTFIX,), files=(), **outputs):
     for path, text in dict(files).items():
         machine.files.put(path, text.encode())
     site = Contents("mail", server, units=units)
-    return [name for name in ALL if needed.is_needed(machine, site, name)]
+    return [name for name in ALL if needed_databases.is_needed(machine, site, name)]
 
 
 @pytest.mark.parametrize(

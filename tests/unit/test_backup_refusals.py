@@ -25,10 +25,10 @@ from test_restore import CIB, fill
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.backup import copy_options, exposure, programs
+from mailha.site.backup import programs
 from mailha.site.backup.layout import DIRECTORY
 from mailha.tasks import description, saving
-from mailha.tasks.backup import copies
+from mailha.tasks.backup import copies, copy_options, exposure
 from mailha.tasks.description import Description
 from mailha.tasks.restore.extracted import ExtractedBackup
 

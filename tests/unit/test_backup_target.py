@@ -23,8 +23,8 @@ from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
 from mailha.site.backup import programs
 from mailha.site.backup.layout import DIRECTORY
-from mailha.site.backup.target import MIN_WRITTEN, TargetCheck
 from mailha.tasks import saving as operation
+from mailha.tasks.backup.target import MIN_WRITTEN, TargetCheck
 from mailha.tasks.description import Description
 
 REAL_RUN = operation.Backup.run

@@ -8,18 +8,19 @@ steps.py        the steps that only this task uses; the shared ones are in mailh
 
 A small task needs only the first two files. The modules next to the folders are the frame:
 
-task            show a plan, ask for confirmation, run it, show the status
-unit            run the steps in the background, as mailha-task.service
-unfinished      the record of what an interrupted task has done
-arguments       the common options
-roles           find the active node, and check that the standby is ready
-safeguard       end a task with mail running
-joining         the first SSH login to another machine
-preflight       the checks of a machine that joins a pair
-saving          run a program on the site's data, with the dumps of its databases
-omitting        the files of a database that its dump replaces
-description     what a backup says about its site
-extension       the services and data that are new on the active node
+task              show a plan, ask for confirmation, run it, show the status
+unit              run the steps in the background, as mailha-task.service
+unfinished        the record of what an interrupted task has done
+arguments         the common options
+roles             find the active node, and check that the standby is ready
+safeguard         end a task with mail running
+joining           the first SSH login to another machine
+preflight         the checks of a machine that joins a pair
+saving            run a program on the site's data, with the dumps of its databases
+needed_databases  whether the mail needs a database
+omitting          the files of a database that its dump replaces
+description       what a backup says about its site
+extension         the services and data that are new on the active node
 """
 
 from typing import NamedTuple

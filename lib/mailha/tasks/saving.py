@@ -34,13 +34,13 @@ from mailha.node.commands import ChildResult
 from mailha.node.libc import memory_file
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
-from mailha.site.backup import dumping, layout, needed, programs
+from mailha.site.backup import dumping, layout, programs
 from mailha.site.backup.layout import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
 from mailha.steps.transitions import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
 from mailha.sync.inotify import IN_OPEN, DirectoryWatcher
-from mailha.tasks import description, omitting
+from mailha.tasks import description, needed_databases, omitting
 from mailha.tasks.description import Description, OmittedFiles
 
 BAN_DURATION = 120.0
@@ -207,7 +207,9 @@ class Backup:
             try:
                 dumping.dump(machine, database, self.capture, *self._dump_failure(database))
             except dumping.DumpFailed as error:
-                if not only_needed_must_succeed or needed.is_needed(machine, site, database.name):
+                if not only_needed_must_succeed or needed_databases.is_needed(
+                    machine, site, database.name
+                ):
                     raise
                 self._description.failed_dumps[database.name] = error.cause
                 self._say(f"warning: the dump of {database.name} failed: {error.cause}")

@@ -9,9 +9,9 @@ from typing import Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.backup import copy_options, exposure
 from mailha.site.backup.programs import BackupCommand
 from mailha.tasks import description
+from mailha.tasks.backup import copy_options, exposure
 from mailha.tasks.description import Description
 
 

@@ -16,7 +16,7 @@ from typing import Callable, Iterator
 
 from mailha.common import errors
 from mailha.console.terminal import Terminal
-from mailha.site.backup import exposure
+from mailha.tasks.backup import exposure
 
 STDOUT, STDERR = 1, 2
 

@@ -19,7 +19,7 @@ from mailha.findings.readiness import readiness
 from mailha.flow.result import OK
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history, jobs, schedule, watch_settings
+from mailha.site import history, schedule, watch_settings
 from mailha.site.schedule import TIMEOUT
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import gather, remote
@@ -31,6 +31,7 @@ from mailha.steps.step import Step
 from mailha.steps.switchover import switchover_steps
 from mailha.tasks import roles, unit
 from mailha.tasks.safeguard import Safeguard
+from mailha.tasks.schedule import jobs
 
 
 def require_suitable(machine: Machine, view: View, settings: WatchSettings) -> None:

@@ -21,9 +21,10 @@ from typing import Callable, Sequence
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.site.backup import copy_options, exposure, programs
+from mailha.site.backup import programs
 from mailha.site.backup.layout import DIRECTORY, UNIT
 from mailha.site.backup.programs import BackupCommand
+from mailha.tasks.backup import copy_options, exposure
 
 MIN_WRITTEN = 1 << 20
 """An open file is a target once it has this many bytes. A lock or a pid file is smaller."""
