@@ -5,9 +5,9 @@ import pytest
 
 from mailha.common import errors
 from mailha.pair.paths import WATCH_BEFORE
-from mailha.site import watch_settings
 from mailha.site.devices import BMC_PASSWORD, write_password
 from mailha.site.inventory import Inventory
+from mailha.site.records import watch_settings
 from mailha.steps import watch_timer
 from mailha.tasks import preflight
 from mailha.tasks.setup import change

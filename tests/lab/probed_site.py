@@ -83,7 +83,7 @@ import dataclasses, json, sys, time
 from mailha.flow import mailbox, probe
 from mailha.node.machine import Machine
 from mailha.site.service import MailService
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records.watch_settings import WatchSettings
 
 options = json.loads(sys.argv[1])
 machine, MailService.addresses = Machine(), ["{ADDRESS}", "{ADDRESS6}"]

@@ -24,7 +24,7 @@ from mailha.findings import catalog
 from mailha.findings.effects import NO_EFFECT
 from mailha.findings.finding import Finding
 from mailha.flow.result import Outcome
-from mailha.site import watch_settings
+from mailha.site.records import watch_settings
 from mailha.status import report as model
 
 pytestmark = pytest.mark.weekly

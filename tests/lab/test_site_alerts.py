@@ -7,7 +7,7 @@ import pytest
 
 from alert_relay import AlertRelay
 from bare_machines import ADDRESS, answer, set_up_unattended
-from mailha.site.watch_settings import FILE, TIMER
+from mailha.site.records.watch_settings import FILE, TIMER
 from mailserver.sites import FOR_WATCHED_TOWN, INSTALL, PASSWORD, TOWN
 from whole_sites import check, sh, site, succeeds, words
 

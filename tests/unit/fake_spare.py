@@ -28,7 +28,7 @@ from mailha.common import errors
 from mailha.node import documents
 from mailha.node.commands import ChildResult
 from mailha.services import contents
-from mailha.site import spare
+from mailha.site.records import spare
 from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks import description
 from mailha.tasks.restore import on_machine, record

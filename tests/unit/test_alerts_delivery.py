@@ -22,8 +22,8 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.commands import ChildFailed, ChildResult
 from mailha.node.machine import Machine
-from mailha.site import watch_settings
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records import watch_settings
+from mailha.site.records.watch_settings import WatchSettings
 from mailha.sync import peers, ssh
 
 ALERT = Alert("bob is off: no failover is possible", "Power bob on.\n", "warning", "alice")

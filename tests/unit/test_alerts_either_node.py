@@ -14,7 +14,7 @@ from fake_pair import serving_pair
 from mailha.alerts import delivery, notices
 from mailha.common import errors
 from mailha.node import files, space
-from mailha.site import watch_settings
+from mailha.site.records import watch_settings
 from mailha.status import remote
 
 DISK = "/var/lib/mailha-disk"

@@ -20,9 +20,9 @@ from test_cli_status import ALL_CLEAR, pair  # noqa: F401
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site import history, watch_settings
 from mailha.site.backup import programs
 from mailha.site.backup.layout import DIRECTORY
+from mailha.site.records import history, watch_settings
 from mailha.tasks import saving as operation
 from mailha.tasks.backup.target import MIN_WRITTEN, TargetCheck
 from mailha.tasks.description import Description

@@ -25,7 +25,7 @@ from mailha.node.commands import Children, ChildResult, ChildTimedOut
 from mailha.pair.paths import KEY
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
-from mailha.site import watch_settings
+from mailha.site.records import watch_settings
 from mailha.sync import peers, ssh
 from mailha.sync.peers import Peer
 

@@ -7,7 +7,7 @@ import pytest
 from cli_machine import activate, call, guarded, kopano, node
 
 from mailha.products import removal
-from mailha.site import watch_settings
+from mailha.site.records import watch_settings
 
 FENCE = '<primitive id="fence_bob" class="stonith" type="fence_ipmi"/>'
 OTHER = '<primitive id="fence_bob" class="stonith" type="fence_ipmilan"/>'

@@ -15,7 +15,7 @@ from mailha.node.foreground import ForegroundProgram
 from mailha.services import contents, records
 from mailha.services.contents import MAILSERVER, SERVICES, SiteUnit
 from mailha.services.updating import ANNOUNCEMENT
-from mailha.site import history, schedule
+from mailha.site.records import history, schedule
 
 UNIT = "redis.service"
 

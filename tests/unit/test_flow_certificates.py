@@ -16,7 +16,7 @@ from mailha.flow.result import ProbeResult
 from mailha.node.commands import Children
 from mailha.services import records
 from mailha.site.handshake import Handshake
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records.watch_settings import WatchSettings
 
 NEW_CERTIFICATE = (
     "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=web "

@@ -20,7 +20,7 @@ from mailha.flow import mailbox, outgoing, probe, queue, real_mail
 from mailha.flow.result import LogSummary, Outcome, ProbeResult
 from mailha.products.postfix import postqueue
 from mailha.products.postfix.postqueue import NULL_SENDER, QueuedMail
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records.watch_settings import WatchSettings
 
 TEST_MAILBOX = "test@example.com"
 CANNOT_SCAN = "host scan[127.0.0.1] said: 451 4.5.0 cannot unpack (in reply to end of DATA command)"

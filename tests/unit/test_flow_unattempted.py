@@ -14,7 +14,7 @@ from test_flow import instance
 from mailha.flow import probe
 from mailha.flow.result import ProbeResult
 from mailha.products.postfix import queue_files
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records.watch_settings import WatchSettings
 
 # The beginning of a file that Exim 4.96 has written for `exim -odq`. After `exim -M` it lacked
 # "-deliver_firsttime", and after `exim -Mf` it had "-frozen 1799435024" below that line.

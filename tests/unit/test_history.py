@@ -8,7 +8,7 @@ import json
 import pytest
 from fake_pair import serving_pair
 
-from mailha.site import history
+from mailha.site.records import history
 from mailha.tasks.backup.backup_result import BackupRecorder
 
 

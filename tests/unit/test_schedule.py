@@ -21,7 +21,7 @@ from mailha.cluster.cib import QUERY
 from mailha.common import errors
 from mailha.node.commands import ChildResult
 from mailha.services import contents
-from mailha.site import history, schedule, watch_settings
+from mailha.site.records import history, schedule, watch_settings
 from mailha.steps.mail_flow import RequireMail
 from mailha.steps.switchover import SwitchOverTo
 

@@ -19,7 +19,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.site import model
 from mailha.site.model import Pair
-from mailha.site.watch_settings import FILE, WatchSettings
+from mailha.site.records.watch_settings import FILE, WatchSettings
 from mailha.steps import cluster, watch_timer
 from mailha.tasks.setup import alert_questions
 from mailha.tasks.setup.steps import alerts

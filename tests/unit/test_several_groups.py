@@ -13,8 +13,8 @@ from mailha.check import groups
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
-from mailha.site import history
 from mailha.site.backup import layout
+from mailha.site.records import history
 from mailha.status import parts
 from mailha.status.gather import View
 from mailha.tasks import roles

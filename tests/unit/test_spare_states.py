@@ -36,7 +36,7 @@ from mailha.console import questions
 from mailha.pair import keys
 from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
-from mailha.site import spare
+from mailha.site.records import spare
 from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks.spare import command, copies, plan, serving
 from mailha.tasks.spare.receiving import PAIR, SERVING

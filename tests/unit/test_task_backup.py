@@ -16,8 +16,8 @@ from fake_pair.registry import Command
 from mailha.check.next_start import StartProblem
 from mailha.node import firewall
 from mailha.node.commands import ChildResult
-from mailha.site import history
 from mailha.site.backup.layout import DIRECTORY, UNIT
+from mailha.site.records import history
 from mailha.tasks import saving
 
 BACKUP = "backup --stop --yes -- true"

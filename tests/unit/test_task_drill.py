@@ -12,7 +12,7 @@ from fake_pair.machine import BOOT_TIME
 from fake_pair.mail_clients import PASSWORD, Imap, Smtp
 
 from mailha.node.commands import ChildResult
-from mailha.site import history, watch_settings
+from mailha.site.records import history, watch_settings
 from mailha.tasks.drill.failover import QUERY_OPERATION_HISTORY
 
 FENCING_TIME = 10

@@ -7,7 +7,7 @@ import pytest
 from fake_pair import interrupted, serving_pair
 
 from mailha.alerts import delivery
-from mailha.site import schedule, watch_settings
+from mailha.site.records import schedule, watch_settings
 
 
 @pytest.fixture(autouse=True)

@@ -14,7 +14,7 @@ from fake_pair import serving_pair
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.spare import SpareContact, SpareSettings, SpareState
+from mailha.site.records.spare import SpareContact, SpareSettings, SpareState
 from mailha.status import spares, topics
 from mailha.tasks import description
 from mailha.tasks.spare import copies, proof, receiving

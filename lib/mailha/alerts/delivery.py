@@ -31,7 +31,7 @@ import mailha
 from mailha.common import errors
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.site.watch_settings import FILE, WatchSettings
+from mailha.site.records.watch_settings import FILE, WatchSettings
 
 TIMEOUT = 30.0
 """Timeout for one delivery path, from the DNS query to the last reply, in seconds."""

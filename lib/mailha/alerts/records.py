@@ -19,7 +19,7 @@ from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.watch_settings import RUN_DIRECTORY, STATE_DIRECTORY
+from mailha.site.records.watch_settings import RUN_DIRECTORY, STATE_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/alerts.json"
 LEDGER = f"{STATE_DIRECTORY}/ledger.json"

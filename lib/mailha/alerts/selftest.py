@@ -20,7 +20,7 @@ from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.site import watch_settings
+from mailha.site.records import watch_settings
 from mailha.sync import peers, ssh
 
 TIMEOUT = 2 * delivery.TIMEOUT + 30

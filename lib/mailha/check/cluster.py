@@ -21,7 +21,7 @@ from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
 from mailha.site import service
 from mailha.site.monitor_pause import MonitorPause
-from mailha.site.replacement import Replacement
+from mailha.site.records.replacement import Replacement
 from mailha.site.routed import RoutedAddress
 from mailha.site.service import MailService
 

@@ -15,7 +15,7 @@ from mailha.check.needs.locales import LocaleFacts
 from mailha.check.needs.paths import PathFacts
 from mailha.check.needs.programs import ProgramFacts
 from mailha.check.needs.sudo import SudoAccount
-from mailha.site.history import BackupResult, Failover
+from mailha.site.records.history import BackupResult, Failover
 
 ABSENT, PRESENT, DATA = "absent", "present", "data"
 """The states of a path besides a digest. DATA is a directory of a product that holds files."""

@@ -15,7 +15,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
-from mailha.site.watch_settings import TIMER
+from mailha.site.records.watch_settings import TIMER
 
 FIRST_PROBE_LIMIT = 300.0
 """A missing probe is reported only after the mail server has run for this many seconds."""

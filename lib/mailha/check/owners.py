@@ -29,7 +29,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node import data_links, documents, mounts
 from mailha.node.machine import Machine
-from mailha.site.watch_settings import RUN_DIRECTORY
+from mailha.site.records.watch_settings import RUN_DIRECTORY
 
 RECORD = f"{RUN_DIRECTORY}/owners.json"
 

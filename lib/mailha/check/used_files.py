@@ -28,7 +28,7 @@ from mailha.products.catalog import in_cluster, mail_servers, of_resource
 from mailha.services import contents, records
 from mailha.site import places, units
 from mailha.site.packages import matcher
-from mailha.site.watch_settings import RUN_DIRECTORY
+from mailha.site.records.watch_settings import RUN_DIRECTORY
 from mailha.sync.selection import is_valid_path
 
 RECORD = f"{RUN_DIRECTORY}/used-files.json"

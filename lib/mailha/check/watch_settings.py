@@ -16,8 +16,8 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
-from mailha.site import history, watch_settings
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records import history, watch_settings
+from mailha.site.records.watch_settings import WatchSettings
 
 
 def collect(machine: Machine) -> WatchFacts:

@@ -19,7 +19,7 @@ from mailha.pair.node import local
 from mailha.products import guards
 from mailha.products import removal as resource_agents
 from mailha.services.contents import PARTS, Contents
-from mailha.site.watch_settings import LINK, TIMER
+from mailha.site.records.watch_settings import LINK, TIMER
 from mailha.steps import units
 
 DESCRIPTION = f"""\

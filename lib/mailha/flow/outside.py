@@ -16,7 +16,7 @@ from mailha.flow.result import CRITICAL, OK, OUTSIDE, RELAY, RESOLVER, UNKNOWN, 
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.products.postfix.smtpd import RESTRICTION_LISTS, SmtpdService
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records.watch_settings import WatchSettings
 
 TIMEOUT = 40.0
 """Timeout for a reply, in seconds. Each DNS lookup may first wait for a dead name server."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.products.postfix import dependencies, queue_files
-from mailha.site.watch_settings import RUN_DIRECTORY
+from mailha.site.records.watch_settings import RUN_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/probe.json"
 

@@ -22,7 +22,7 @@ from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
 from mailha.products.postfix.instances import PostfixInstance
 from mailha.products.postfix.postqueue import QueuedMail
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records.watch_settings import WatchSettings
 
 # fail2ban counts each failed login and each rejected message.
 _LOGIN_PAUSES = Pauses(

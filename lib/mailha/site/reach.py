@@ -20,9 +20,9 @@ from mailha.services import contents
 from mailha.site import address_move, closed_ports, observation, routed
 from mailha.site.address_agent import OUTSIDE_TEST
 from mailha.site.address_move import QUERY_TIMEOUT
+from mailha.site.records.watch_settings import STATE_DIRECTORY
 from mailha.site.routed import CONFIRMED
 from mailha.site.service import MailService
-from mailha.site.watch_settings import STATE_DIRECTORY
 
 FILE = f"{STATE_DIRECTORY}/ports.json"
 

@@ -11,7 +11,7 @@ from mailha.cluster.pacemaker import Status
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history
+from mailha.site.records import history
 from mailha.site.service import MailService
 from mailha.why.record import parse_time
 

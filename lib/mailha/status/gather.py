@@ -21,9 +21,10 @@ from mailha.flow.result import OK
 from mailha.flow.result import read as read_probe
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history, reach, schedule, spare
+from mailha.site import reach
+from mailha.site.records import history, schedule, spare
+from mailha.site.records.watch_settings import WatchSettings
 from mailha.site.service import MailService
-from mailha.site.watch_settings import WatchSettings
 from mailha.status import (backups, comparison, failovers, hardware, parts, served, spares, timers,
                            topics)
 from mailha.status.report import StatusReport

@@ -8,7 +8,7 @@ from typing import Iterator
 from mailha.common import errors
 from mailha.flow.result import CRITICAL
 from mailha.node.machine import Machine
-from mailha.site import watch_settings
+from mailha.site.records import watch_settings
 from mailha.status import gather, report, routed
 from mailha.status.gather import View
 from mailha.status.report import StatusReport

@@ -13,9 +13,9 @@ from mailha.check.cluster import Situation
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.flow import result
-from mailha.site import schedule
-from mailha.site.history import SkippedRun
-from mailha.site.schedule import Schedule
+from mailha.site.records import schedule
+from mailha.site.records.history import SkippedRun
+from mailha.site.records.schedule import Schedule
 from mailha.status.comparison import Comparison
 from mailha.status.parts import when
 from mailha.status.report import ServedPart, neutral

@@ -8,8 +8,8 @@ from typing import Collection
 from mailha.findings import catalog, finding
 from mailha.findings.finding import Finding
 from mailha.flow.result import CRITICAL, OK, WARNING, duration
-from mailha.site import spare
-from mailha.site.spare import SpareContact, SpareSettings
+from mailha.site.records import spare
+from mailha.site.records.spare import SpareContact, SpareSettings
 from mailha.status.parts import when
 from mailha.status.report import SparePart, neutral
 

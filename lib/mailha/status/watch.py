@@ -28,8 +28,9 @@ from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.flow import result
 from mailha.node.machine import Machine
-from mailha.site import history, monitor_pause, reach, routed, watch_settings
-from mailha.site.watch_settings import WatchSettings
+from mailha.site import monitor_pause, reach, routed
+from mailha.site.records import history, watch_settings
+from mailha.site.records.watch_settings import WatchSettings
 from mailha.status import (comparison, gather, late_disks, parts, prometheus, remote, text, timers,
                            topics)
 from mailha.status.gather import View

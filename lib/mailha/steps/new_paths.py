@@ -24,7 +24,7 @@ from mailha.services import contents, records
 from mailha.services.contents import SERVICES, Contents
 from mailha.site import places
 from mailha.site.packages import MACHINE, kind_of
-from mailha.site.watch_settings import RUN_DIRECTORY
+from mailha.site.records.watch_settings import RUN_DIRECTORY
 from mailha.status import comparison
 from mailha.steps import skeleton
 from mailha.sync import empty_copies, peers, ssh

@@ -16,9 +16,9 @@ from mailha.node.machine import Machine
 from mailha.pair.node import Node, shell
 from mailha.pair.software import install_hint
 from mailha.services.contents import FILE, ISOLATED, RESTORED, SINGLE_FILE, UNREPAIRED
-from mailha.site import spare
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
+from mailha.site.records import spare
 from mailha.site.survey import MAILBOX_PORTS
 from mailha.steps import configuration, corosync
 

@@ -12,7 +12,8 @@ from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.node.machine import Machine
-from mailha.site import service, watch_settings
+from mailha.site import service
+from mailha.site.records import watch_settings
 from mailha.status import gather
 from mailha.status.gather import View
 from mailha.steps.placement import pending_switchover

@@ -11,7 +11,7 @@ from fake_pair.registry import Command, failure, on, program
 
 from mailha.cluster import boot, pacemaker
 from mailha.pair.node import ProgramResult
-from mailha.site import watch_settings
+from mailha.site.records import watch_settings
 from mailha.tasks import unit as task_unit
 
 LINKS = {watch_settings.TIMER: watch_settings.LINK, boot.UNIT: boot.LINK}

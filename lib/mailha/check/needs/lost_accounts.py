@@ -19,7 +19,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.watch_settings import RUN_DIRECTORY
+from mailha.site.records.watch_settings import RUN_DIRECTORY
 from mailha.sync import system_accounts
 
 RECORD = f"{RUN_DIRECTORY}/accounts.json"

@@ -11,9 +11,9 @@ from mailha.common import errors
 from mailha.node import documents
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
-from mailha.site import history
-from mailha.site.history import BACKUP, BACKUP_LOCK, BackupResult
-from mailha.site.watch_settings import STATE_DIRECTORY
+from mailha.site.records import history
+from mailha.site.records.history import BACKUP, BACKUP_LOCK, BackupResult
+from mailha.site.records.watch_settings import STATE_DIRECTORY
 
 _SEPARATOR = "; also "
 

@@ -28,7 +28,7 @@ from mailha.site import model, survey
 from mailha.site.devices import FencingDevice
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
-from mailha.site.replacement import Replacement, unfinished_replacement
+from mailha.site.records.replacement import Replacement, unfinished_replacement
 from mailha.status.gather import View
 from mailha.steps import (
     cluster,

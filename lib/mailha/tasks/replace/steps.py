@@ -20,7 +20,7 @@ from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY, TESTED_DEVICES
 from mailha.pair.waiting import wait_until
 from mailha.site import devices
 from mailha.site.model import Pair
-from mailha.site.replacement import RECORD
+from mailha.site.records.replacement import RECORD
 from mailha.steps import (
     blocks,
     config_sync,

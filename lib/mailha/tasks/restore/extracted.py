@@ -26,10 +26,11 @@ from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
 from mailha.services import contents, release
 from mailha.services.data import MARKER
-from mailha.site import closed_ports, spare
+from mailha.site import closed_ports
 from mailha.site.backup import layout
 from mailha.site.docker import engine
 from mailha.site.places import is_within, matches, read_text, topmost
+from mailha.site.records import spare
 from mailha.steps import sudo_rules
 from mailha.steps import skeleton
 from mailha.steps.state import MOVED

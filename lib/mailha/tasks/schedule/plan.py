@@ -19,9 +19,9 @@ from mailha.findings.readiness import readiness
 from mailha.flow.result import OK
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history, schedule, watch_settings
-from mailha.site.schedule import TIMEOUT
-from mailha.site.watch_settings import WatchSettings
+from mailha.site.records import history, schedule, watch_settings
+from mailha.site.records.schedule import TIMEOUT
+from mailha.site.records.watch_settings import WatchSettings
 from mailha.status import gather, remote
 from mailha.status.gather import View
 from mailha.steps.mail_flow import FlowStopped

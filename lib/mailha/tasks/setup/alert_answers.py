@@ -7,7 +7,7 @@ from dataclasses import asdict, replace
 
 from mailha.common import errors
 from mailha.console.questions import Questions
-from mailha.site.watch_settings import NAMES, WatchSettings
+from mailha.site.records.watch_settings import NAMES, WatchSettings
 from mailha.tasks.setup.steps import alerts
 
 RECIPIENT = "alert-to"

@@ -25,7 +25,7 @@ from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
 from mailha.site import model
 from mailha.site.model import Pair
-from mailha.site.watch_settings import FILE, TIMER, WatchSettings, parse
+from mailha.site.records.watch_settings import FILE, TIMER, WatchSettings, parse
 from mailha.steps import runner, watch_timer
 from mailha.tasks.setup.alert_answers import (
     ALERT_PREFIX,

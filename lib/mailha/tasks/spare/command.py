@@ -12,7 +12,7 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.site.spare import DEFAULT_INTERVAL
+from mailha.site.records.spare import DEFAULT_INTERVAL
 from mailha.tasks import arguments
 from mailha.tasks.spare import on_pair, on_spare, state
 from mailha.tasks.spare.on_spare import ONLY_COPY

@@ -25,7 +25,7 @@ from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY
 from mailha.pair.node import local
 from mailha.site.backup import layout
-from mailha.site.spare import STATE_DIRECTORY
+from mailha.site.records.spare import STATE_DIRECTORY
 from mailha.sync.selection import ancestors
 from mailha.tasks import description
 

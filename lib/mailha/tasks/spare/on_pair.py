@@ -14,8 +14,8 @@ from mailha.pair import keys
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import Node, local
 from mailha.pair.waiting import wait_until
-from mailha.site import history, properties, spare
-from mailha.site.spare import DEFAULT_INTERVAL, SpareContact, SpareSettings, SpareState
+from mailha.site.records import history, properties, spare
+from mailha.site.records.spare import DEFAULT_INTERVAL, SpareContact, SpareSettings, SpareState
 from mailha.status import spares
 from mailha.status.gather import View
 from mailha.steps import progress, units

@@ -15,7 +15,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
-from mailha.site.spare import STATE_DIRECTORY
+from mailha.site.records.spare import STATE_DIRECTORY
 from mailha.status.parts import when
 from mailha.steps import units
 from mailha.tasks import description, task

@@ -16,10 +16,10 @@ from mailha.pair import keys
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node, local
 from mailha.services.contents import Contents
-from mailha.site import properties, spare, watch_settings
 from mailha.site.backup import layout
 from mailha.site.docker import engine
-from mailha.site.spare import SpareContact, SpareSettings, SpareState
+from mailha.site.records import properties, spare, watch_settings
+from mailha.site.records.spare import SpareContact, SpareSettings, SpareState
 from mailha.status.gather import View
 from mailha.steps import configuration, corosync, packages, units
 from mailha.tasks import omitting, preflight

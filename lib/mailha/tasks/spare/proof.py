@@ -13,7 +13,7 @@ from mailha.common import errors
 from mailha.node import documents
 from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
-from mailha.site.spare import STATE_DIRECTORY
+from mailha.site.records.spare import STATE_DIRECTORY
 from mailha.tasks import arguments
 from mailha.tasks.spare import copies
 

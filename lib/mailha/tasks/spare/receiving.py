@@ -20,7 +20,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import local
 from mailha.services.contents import RESTORED
-from mailha.site.spare import RUN_DIRECTORY, STATE_DIRECTORY, SpareState
+from mailha.site.records.spare import RUN_DIRECTORY, STATE_DIRECTORY, SpareState
 from mailha.steps import units
 from mailha.sync import peers
 from mailha.tasks import arguments, unit

@@ -7,7 +7,7 @@ import enum
 
 from mailha.node.machine import Machine
 from mailha.services import contents
-from mailha.site import spare
+from mailha.site.records import spare
 from mailha.tasks import roles
 from mailha.tasks.spare import receiving
 

@@ -19,8 +19,8 @@ from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.spare import SpareContact
-from mailha.site.watch_settings import STATE_DIRECTORY
+from mailha.site.records.spare import SpareContact
+from mailha.site.records.watch_settings import STATE_DIRECTORY
 
 DRILLS = "/var/lib/mailha/drill"
 DRILL_PAGE = "%Y-%m-%d-%H%M.html"

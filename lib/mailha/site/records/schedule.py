@@ -14,7 +14,7 @@ from typing import NamedTuple
 from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site import properties
+from mailha.site.records import properties
 
 PROPERTY_SET = "mailha-schedule"
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from mailha.cluster.cib import Cib
-from mailha.site import properties
+from mailha.site.records import properties
 
 PROPERTY_SET = "mailha-spare"
 
