@@ -15,7 +15,7 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
 from mailha.site import addresses, render, survey
-from mailha.site.devices import BMC_PASSWORD, FencingDevice
+from mailha.site.hardware.devices import BMC_PASSWORD, FencingDevice
 from mailha.site.model import Site
 
 GENERAL = "mail"

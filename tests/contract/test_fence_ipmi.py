@@ -23,7 +23,7 @@ import sample_sites
 
 from mailha.pair.cluster import MODIFY
 from mailha.site import render_fencing
-from mailha.site.devices import BMC_PASSWORD
+from mailha.site.hardware.devices import BMC_PASSWORD
 from mailha.site.patch import Patch
 from mailha.steps.bmc import probe
 

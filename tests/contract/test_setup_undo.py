@@ -3,7 +3,7 @@
 
 from mailha.cluster.fence_agents import KEY
 from mailha.pair.paths import BACKUP_SUFFIX
-from mailha.site import devices
+from mailha.site.hardware import devices
 from mailha.steps import configuration, corosync, drbd, witness
 from mailha.tasks.setup import dissolve
 from mailha.tasks.setup.steps import single

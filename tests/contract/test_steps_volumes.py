@@ -11,7 +11,7 @@ from mailha.console import terminal
 from mailha.console.questions import Questions
 from mailha.services.contents import Contents
 from mailha.site import render
-from mailha.site.disks import drbd_volume
+from mailha.site.hardware.disks import drbd_volume
 from mailha.steps import corosync, disk, drbd, volumes
 from mailha.steps.state import MOVED
 from mailha.tasks.setup import move

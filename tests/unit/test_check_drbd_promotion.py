@@ -19,7 +19,7 @@ from mailha.cluster import cib
 from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
 from mailha.node import drbd
-from mailha.site.devices import FencingDevice
+from mailha.site.hardware.devices import FencingDevice
 from mailha.site.model import WITNESS
 
 MIRROR = primitive("mirror", "ocf:linbit:drbd", drbd_resource="mail")

@@ -6,8 +6,8 @@ import ubuntu_kernel
 from fake_machine import FakeMachine
 from mailha.check import system
 from mailha.cluster.watchdog import LINK, SbdSettings
-from mailha.site import kernel_modules
-from mailha.site.kernel_modules import DRIVER_FILE, SOFTDOG_FILE
+from mailha.site.hardware import kernel_modules
+from mailha.site.hardware.kernel_modules import DRIVER_FILE, SOFTDOG_FILE
 
 BOTH = ("i6300esb", "iTCO_wdt")
 NETWORK = "systemd/network/10-netplan-eth0.network"

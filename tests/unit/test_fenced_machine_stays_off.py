@@ -16,7 +16,7 @@ from mailha.check import safety
 from mailha.cluster import cib, resuming
 from mailha.node.commands import ChildResult
 from mailha.services import contents
-from mailha.site.devices import FencingDevice
+from mailha.site.hardware.devices import FencingDevice
 
 EXAMPLES = Path(__file__).parents[2] / "examples/fencing"
 

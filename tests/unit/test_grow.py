@@ -13,7 +13,7 @@ from test_shell_guards import Shell
 
 from mailha.common import errors
 from mailha.products.product import Volume
-from mailha.site import disks
+from mailha.site.hardware import disks
 from mailha.tasks.grow import plan as grow
 from mailha.tasks.grow.steps import WHILE_MOUNTED
 

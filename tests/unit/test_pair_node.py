@@ -21,7 +21,7 @@ from mailha.node import commands, login_text
 from mailha.node.machine import Machine
 from mailha.pair import calls, keys, ssh
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
-from mailha.site import devices
+from mailha.site.hardware import devices
 from mailha.sync import peers
 
 

@@ -21,7 +21,7 @@ from mailha.cluster.disks import device_number
 from mailha.common import errors
 from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
-from mailha.site import disks
+from mailha.site.hardware import disks
 from mailha.status import late_disks, topics
 from mailha.steps import luns
 

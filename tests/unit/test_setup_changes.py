@@ -17,7 +17,7 @@ from mailha.common import errors
 from mailha.node.files import Files
 from mailha.services.contents import Contents
 from mailha.site import address_files, render
-from mailha.site.devices import FencingDevice
+from mailha.site.hardware.devices import FencingDevice
 from mailha.site.model import Pair
 from mailha.steps import fencing_changes, runner
 from mailha.tasks.setup import dissolve

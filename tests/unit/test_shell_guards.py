@@ -11,7 +11,7 @@ import pytest
 from mailha.pair import keys, node
 from mailha.products import dumps
 from mailha.products.postfix.agent import DEFAULT_QUEUE
-from mailha.site import devices
+from mailha.site.hardware import devices
 from mailha.steps import address_unit, apt, disk, watchdog
 from mailha.tasks.setup import move
 from mailha.tasks.setup.steps import postfix, rehearsal, returning, sbd, single, transfer

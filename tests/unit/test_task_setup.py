@@ -10,7 +10,7 @@ from fake_pair.inventory import add_service
 from fake_pair.machine import BOOT_TIME, KILLED
 
 from mailha.pair import keys, paths
-from mailha.site.devices import BMC_PASSWORD
+from mailha.site.hardware.devices import BMC_PASSWORD
 from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks.setup import move, plan
 

@@ -10,7 +10,7 @@ from fake_pair.inventory import add_service
 from mailha.check.site import SiteFacts
 from mailha.pair.paths import BACKUP_SUFFIX, KEY
 from mailha.services import contents, guards
-from mailha.site.devices import BMC_PASSWORD
+from mailha.site.hardware.devices import BMC_PASSWORD
 from mailha.site.records import watch_settings
 from mailha.steps import corosync
 from mailha.steps.fencing_changes import NEW_PASSWORD_SUFFIX

@@ -5,7 +5,7 @@ import os
 
 from fake_machine import FakeFiles
 from mailha.node.commands import ChildResult
-from mailha.site.kernel_modules import RELEASE, SYSFS
+from mailha.site.hardware.kernel_modules import RELEASE, SYSFS
 
 RUNNING = "6.8.0-9-generic"
 DRIVERS = ("softdog", "i6300esb", "iTCO_wdt")

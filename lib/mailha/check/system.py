@@ -12,7 +12,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import cloud_init, networkd
 from mailha.node.machine import Machine
-from mailha.site import kernel_modules
+from mailha.site.hardware import kernel_modules
 from mailha.sync import hosts
 
 

@@ -25,8 +25,8 @@ from mailha.services import contents
 from mailha.services.contents import MTA, SERVICES_AGENT, Contents
 from mailha.site import address_move, addresses
 from mailha.site.addresses import FloatingAddress
-from mailha.site.devices import FencingDevice
 from mailha.site.docker import engine
+from mailha.site.hardware.devices import FencingDevice
 
 SYNC, PING = "ocf:mailha:config-sync", "ocf:pacemaker:ping"
 STORAGE = "ocf:mailha:cyrus-storage"

@@ -12,8 +12,8 @@ from mailha.fencing.ipmi import APPLICATION, LEVELS, PORT, IpmiLogin, IpmiSessio
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node, NodeUnreachable
-from mailha.site import devices
-from mailha.site.devices import BMC_PASSWORD, FencingDevice, ReportsOff
+from mailha.site.hardware import devices
+from mailha.site.hardware.devices import BMC_PASSWORD, FencingDevice, ReportsOff
 
 IPMI, REDFISH = "fence_ipmi", "fence_bmc_redfish"
 

@@ -14,7 +14,7 @@ from typing import Any, Callable, Collection, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.pair.node import NO_SUCH_PROGRAM, TIMEOUT, Node, shell
-from mailha.site.disks import LVM_OPTIONS, probe, probe_tag
+from mailha.site.hardware.disks import LVM_OPTIONS, probe, probe_tag
 from mailha.steps import blocks, proofs
 from mailha.steps.state import MOVED
 

@@ -18,8 +18,8 @@ from mailha.pair.node import NO_SUCH_PROGRAM, TIMEOUT, Node
 from mailha.pair.paths import DIRECTORY, MARKER, MIRRORED
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
-from mailha.site.disks import DRBD_NOT_CONFIGURED
-from mailha.site.kernel_modules import DRBD_REMEDY
+from mailha.site.hardware.disks import DRBD_NOT_CONFIGURED
+from mailha.site.hardware.kernel_modules import DRBD_REMEDY
 from mailha.site.model import backing_disks
 from mailha.steps import blocks
 from mailha.steps.corosync import CommonNetwork

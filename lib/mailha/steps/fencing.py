@@ -19,8 +19,8 @@ from mailha.pair.node import CommandFailed, Node, NodeUnreachable
 from mailha.pair.paths import DIRECTORY, TESTED_DEVICES
 from mailha.pair.waiting import wait_until
 from mailha.services.contents import Contents
-from mailha.site import devices
-from mailha.site.devices import FencingDevice
+from mailha.site.hardware import devices
+from mailha.site.hardware.devices import FencingDevice
 from mailha.steps import bmc, units
 from mailha.steps.step import Step
 

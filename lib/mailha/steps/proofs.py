@@ -13,7 +13,7 @@ import time
 
 from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY, KEY
-from mailha.site.disks import probe_tag
+from mailha.site.hardware.disks import probe_tag
 from mailha.steps import blocks
 
 PROOFS = f"{DIRECTORY}/proofs"

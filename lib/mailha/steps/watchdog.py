@@ -18,8 +18,8 @@ from mailha.pair.node import Node, NodeUnreachable
 from mailha.pair.paths import BACKUP_SUFFIX, MARKER
 from mailha.pair.waiting import wait_until
 from mailha.services.contents import Contents
-from mailha.site import kernel_modules
-from mailha.site.kernel_modules import DRIVER_FILE, SYSFS
+from mailha.site.hardware import kernel_modules
+from mailha.site.hardware.kernel_modules import DRIVER_FILE, SYSFS
 from mailha.steps import corosync, fencing, packages, units, witness
 from mailha.steps.step import Step
 from mailha.steps.witness import SYSTEMCTL

@@ -10,7 +10,7 @@ from fake_pair.registry import on, program, remote, script
 
 from mailha.node.sockets import canonical
 from mailha.pair.node import ProgramResult
-from mailha.site import devices
+from mailha.site.hardware import devices
 from mailha.steps import fencing
 
 BMCS = {"alice": "192.0.2.124", "bob": "192.0.2.125"}

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from mailha.cluster.watchdog import LINK
-from mailha.site import kernel_modules
+from mailha.site.hardware import kernel_modules
 from mailha.steps import watchdog
 from mailha.tasks.setup.steps import sbd
 

@@ -17,8 +17,8 @@ from mailha.node.space import format_size
 from mailha.pair.node import Node
 from mailha.pair.paths import SAN_MANUAL
 from mailha.products.product import Volume
-from mailha.site import disks
-from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem, VolumeGroup
+from mailha.site.hardware import disks
+from mailha.site.hardware.disks import BlockDevice, DrbdVolume, FileSystem, VolumeGroup
 from mailha.steps import drbd
 from mailha.steps.step import Step
 from mailha.tasks.grow.steps import (

@@ -9,8 +9,8 @@ from mailha.common import errors
 from mailha.node.space import format_size
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
-from mailha.site import disks
-from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem
+from mailha.site.hardware import disks
+from mailha.site.hardware.disks import BlockDevice, DrbdVolume, FileSystem
 from mailha.steps.step import Step
 
 RESIZE_TIMEOUT = 600.0

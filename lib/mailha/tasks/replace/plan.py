@@ -25,7 +25,7 @@ from mailha.products import programs
 from mailha.products.catalog import in_cluster
 from mailha.services import guards
 from mailha.site import model, survey
-from mailha.site.devices import FencingDevice
+from mailha.site.hardware.devices import FencingDevice
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.records.replacement import Replacement, unfinished_replacement

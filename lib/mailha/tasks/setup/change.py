@@ -20,8 +20,8 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.keys import remove_keys
 from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY
-from mailha.site import devices
-from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
+from mailha.site.hardware import devices
+from mailha.site.hardware.devices import BMC_PASSWORD, PASSWORD, FencingDevice
 from mailha.site.model import Pair, Site
 from mailha.steps import cluster, config_sync, corosync, docker, fencing_changes
 from mailha.steps.fencing_changes import CERTIFICATE, NEW_PASSWORD_SUFFIX

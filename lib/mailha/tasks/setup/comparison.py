@@ -13,8 +13,9 @@ from mailha.console.questions import NO, YES, Questions
 from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
 from mailha.pair.paths import MARKER
-from mailha.site import closed_ports, devices, model
-from mailha.site.devices import FencingDevice
+from mailha.site import closed_ports, model
+from mailha.site.hardware import devices
+from mailha.site.hardware.devices import FencingDevice
 from mailha.site.model import Site
 from mailha.steps import disk, runner
 from mailha.steps.step import Step

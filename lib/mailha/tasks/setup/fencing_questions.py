@@ -23,8 +23,8 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair.node import NO_SUCH_PROGRAM, Node, NodeUnreachable
 from mailha.pair.resolver import resolve
-from mailha.site import devices
-from mailha.site.devices import BMC_PASSWORD, PASSWORD, AgentParameters, FencingDevice
+from mailha.site.hardware import devices
+from mailha.site.hardware.devices import BMC_PASSWORD, PASSWORD, AgentParameters, FencingDevice
 from mailha.steps import bmc, fencing
 
 NONE = "none"

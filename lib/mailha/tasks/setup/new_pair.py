@@ -16,7 +16,7 @@ from mailha.pair.keys import authorize_peer, public_key, remove_keys
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import render
-from mailha.site.devices import BMC_PASSWORD, PASSWORD
+from mailha.site.hardware.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
 from mailha.steps import corosync, progress, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork

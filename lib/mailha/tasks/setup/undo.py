@@ -13,7 +13,7 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX, MARKER, TESTED_DEVICES, WATCH_BEFORE
 from mailha.services.contents import FILE
-from mailha.site.devices import remove_secrets
+from mailha.site.hardware.devices import remove_secrets
 from mailha.site.records import watch_settings
 from mailha.steps import corosync, drbd, watchdog
 from mailha.steps.configuration import OVERWRITTEN

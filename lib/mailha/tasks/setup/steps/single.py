@@ -23,7 +23,7 @@ from mailha.products import programs
 from mailha.services import contents, guards
 from mailha.services.clients import LIST_NAME
 from mailha.services.contents import SINGLE_UNIT
-from mailha.site.devices import remove_secrets
+from mailha.site.hardware.devices import remove_secrets
 from mailha.site.records import watch_settings
 from mailha.steps import corosync, drbd, units, watchdog
 from mailha.steps.step import Step
