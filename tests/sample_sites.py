@@ -14,8 +14,9 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
-from mailha.site import addresses, render, survey
+from mailha.site import addresses, render
 from mailha.site.hardware.devices import BMC_PASSWORD, FencingDevice
+from mailha.site.inventory import survey
 from mailha.site.model import Site
 
 GENERAL = "mail"

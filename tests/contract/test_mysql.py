@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from mailha.common import errors
-from mailha.site import survey
+from mailha.site.inventory import survey
 
 pytestmark = [pytest.mark.weekly, pytest.mark.timeout(1800)]
 

@@ -10,7 +10,7 @@ from two_machines import ADDRESS, AGENTS
 
 from mailha.products import programs
 from mailha.services import contents
-from mailha.site import settings
+from mailha.site.inventory import missing_settings
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from mailserver import recipe
 from twonode import layer
@@ -332,9 +332,11 @@ def test_postfix_is_changed_only_if_it_runs_a_command_and_keeps_its_filter(machi
     host.sh("cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf")
     host.write("/etc/postfix/main.cf", "default_delivery_status_filter = regexp:/etc/postfix/own\n")
     host.write("/etc/postfix/own", "/^5.7.1 / 4.7.1 later\n")
-    assert run_row(host, row.inspect) == "" and not settings.postfix_runs_commands(host.node)
+    assert run_row(host, row.inspect) == "" and not missing_settings.postfix_runs_commands(
+        host.node
+    )
     host.sh("postconf mailbox_command=/usr/bin/procmail")
-    assert settings.postfix_runs_commands(host.node)
+    assert missing_settings.postfix_runs_commands(host.node)
     assert run_row(host, row.configure) == run_row(host, row.inspect) == ""
     tables = "regexp:/etc/postfix/cyrus-replies, regexp:/etc/postfix/own"
     assert host.sh("postconf -h local_delivery_status_filter") == tables
@@ -353,9 +355,9 @@ def test_only_lda_without_a_lookup_delivers_without_dovecot(machines, mta):
     host = machines.alice
     host.sh("useradd anna")
     host.sh(CONFIGURE[mta], COMMAND["dovecot"])
-    assert not settings.delivers_without_dovecot(host.node)
+    assert not missing_settings.delivers_without_dovecot(host.node)
     host.sh("sed -i 's/ -d anna/ -f bert/' /etc/postfix/master.cf /etc/exim4/exim4.conf || :")
-    assert settings.delivers_without_dovecot(host.node)
+    assert missing_settings.delivers_without_dovecot(host.node)
 
 
 @pytest.mark.parametrize("mta", ["postfix"])

@@ -6,7 +6,7 @@ import pytest
 from mailha.common import errors
 from mailha.pair.paths import WATCH_BEFORE
 from mailha.site.hardware.devices import BMC_PASSWORD, write_password
-from mailha.site.inventory import Inventory
+from mailha.site.inventory.inventory import Inventory
 from mailha.site.records import watch_settings
 from mailha.steps import watch_timer
 from mailha.tasks import preflight

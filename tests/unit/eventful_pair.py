@@ -17,7 +17,7 @@ from test_task_replace import install_again
 
 from mailha.cluster.disks import FILESYSTEM
 from mailha.node.commands import ChildResult
-from mailha.site.packages import DPKG
+from mailha.site.inventory.packages import DPKG
 from mailha.steps import corosync
 from mailha.tasks.restore.extracted import BEFORE, UNDONE, WORK
 from mailha.tasks.takeover.plan import ACCEPT_DATA_LOSS_OPTION

@@ -13,7 +13,7 @@ from mailha.cluster import cib
 from mailha.findings.finding import WARNING
 from mailha.products import programs
 from mailha.services import records
-from mailha.site import settings
+from mailha.site.inventory import missing_settings
 
 POSTFIX = primitive("mta", "ocf:mailha:postfix")
 EXIM = primitive("mta", "ocf:mailha:site-services", part="mta")
@@ -60,9 +60,9 @@ def test_cluster_made_by_hand_is_warned_of_a_pipe(monkeypatch, server, is_active
         is_lacking = row in (programs.POSTFIX_TO_CYRUS, programs.POSTFIX_TO_KOPANO)
         return {row.settings[0].key: ["main.cf lacks it"]} if is_lacking else {}
 
-    monkeypatch.setattr(settings, "inspect", inspect)
-    monkeypatch.setattr(settings, "postfix_runs_commands", lambda node: True)
-    monkeypatch.setattr(settings, "delivers_without_dovecot", lambda node: True)
+    monkeypatch.setattr(missing_settings, "inspect", inspect)
+    monkeypatch.setattr(missing_settings, "postfix_runs_commands", lambda node: True)
+    monkeypatch.setattr(missing_settings, "delivers_without_dovecot", lambda node: True)
     machine = FakeMachine()
     if is_active:
         machine.files.put(records.path_of("imapd"), b"")

@@ -11,7 +11,7 @@ from test_used_files import MAIL
 from mailha.check import rules
 from mailha.check.node import parse
 from mailha.findings.readiness import readiness
-from mailha.site import units
+from mailha.site.inventory import units
 
 ROWS = [rule for rule in rules.TABLE if rule.key == "listeners"]
 

@@ -22,7 +22,7 @@ from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
 from mailha.services import contents, records
 from mailha.services.contents import Contents, SiteUnit
-from mailha.site import packages
+from mailha.site.inventory import packages
 from mailha.steps import new_paths
 from mailha.sync import peers
 from mailha.sync.settings import SyncSettings

@@ -10,9 +10,9 @@ from fake_docker import FakeDocker
 from test_site_inventory import Server
 
 from mailha.services.contents import Contents
-from mailha.site import survey, units
-from mailha.site.docker import engine, limits
-from mailha.site.packages import SITE
+from mailha.site.docker import engine
+from mailha.site.inventory import docker_limits, survey, units
+from mailha.site.inventory.packages import SITE
 
 LISTED = Contents(address="198.51.100.100", mounts={"/var/lib/docker": "", "/opt/suite": ""})
 
@@ -91,18 +91,18 @@ def test_unsafe_site_is_refused(server, change, text):
     server.put("/tmp/mail/anna/cur/1")
     server.docker.add("mail", 25, address=LISTED.address, binds=["/etc/ssh", "/opt/suite"])
     listed = LISTED._replace(mounts={**LISTED.mounts, "/var/lib/containerd": ""}).to_json()
-    assert not limits.problems(server.machine, listed)
+    assert not docker_limits.problems(server.machine, listed)
     change(server.docker)
-    [(problem, remedy)] = limits.problems(server.machine, listed)
+    [(problem, remedy)] = docker_limits.problems(server.machine, listed)
     assert text in problem and remedy
 
 
 def test_floating_ipv6_address_needs_ipv6_in_the_container(server):
     network = server.docker.add("mail", 25)["NetworkSettings"]["Networks"]["default"]
     listed = LISTED._replace(address6="2001:db8::100").to_json()
-    assert "has no IPv6 address" in str(limits.problems(server.machine, listed))
+    assert "has no IPv6 address" in str(docker_limits.problems(server.machine, listed))
     network["GlobalIPv6Address"] = "fd00::2"
-    assert "IPv6" not in str(limits.problems(server.machine, listed))
+    assert "IPv6" not in str(docker_limits.problems(server.machine, listed))
 
 
 @pytest.mark.parametrize(
@@ -120,5 +120,5 @@ def test_mail_port_of_another_runtime_is_refused(server, command, group, way):
     server.machine.sockets = SimpleNamespace(
         listeners=lambda: [SimpleNamespace(inode=5, port=993)], owned_inodes=lambda pid: {5}
     )
-    [(problem, _)] = limits.foreign_listeners(server.machine)
+    [(problem, _)] = docker_limits.foreign_listeners(server.machine)
     assert "port 993" in problem and way in problem

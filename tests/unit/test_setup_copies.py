@@ -22,7 +22,7 @@ from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.products.product import Volume
 from mailha.services.contents import Contents
-from mailha.site.source_mounts import aliases
+from mailha.site.inventory.source_mounts import aliases
 from mailha.steps import proofs
 from mailha.tasks.setup.steps import data, transfer
 

@@ -15,7 +15,7 @@ from mailha.console import questions, terminal
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed, Node
-from mailha.site import source_mounts
+from mailha.site.inventory import source_mounts
 from mailha.steps import blocks, disk
 from mailha.tasks.setup import disk_questions
 

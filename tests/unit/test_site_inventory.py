@@ -20,9 +20,10 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.services import contents, records
-from mailha.site import inventory, packages, places, survey, unit_guards, units
-from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
-from mailha.site.units import InventoryUnit
+from mailha.site import unit_guards
+from mailha.site.inventory import inventory, packages, places, survey, units
+from mailha.site.inventory.packages import BASE, MACHINE, SITE, PackageDatabase
+from mailha.site.inventory.units import InventoryUnit
 from mailha.tasks.setup import inventory_screen
 
 PLUGINS = "/usr/share/roundcube/plugins"
@@ -397,7 +398,7 @@ def active(server, monkeypatch):
     """The same server as the active node of a pair."""
     monkeypatch.setattr(units, "find", lambda machine, database: server.units)
     monkeypatch.setattr(check.requirements, "TABLE", ())
-    monkeypatch.setattr(check.settings, "find_missing", lambda *_: {})
+    monkeypatch.setattr(check.missing_settings, "find_missing", lambda *_: {})
     server.put(contents.FILE, LISTED.to_json())
     server.put(records.path_of(LISTED.resource("services")))
     server.machine.sockets.addresses |= {"203.0.113.12", LISTED.address}

@@ -27,9 +27,9 @@ from mailha.services.contents import (
     Contents,
     SiteUnit,
 )
-from mailha.site import units as site_units
-from mailha.site.packages import BASE, MACHINE, SITE, Package
-from mailha.site.units import InventoryUnit
+from mailha.site.inventory import units as site_units
+from mailha.site.inventory.packages import BASE, MACHINE, SITE, Package
+from mailha.site.inventory.units import InventoryUnit
 from mailha.tasks import description
 from mailha.tasks.description import Description
 from mailha.tasks.restore import isolation, on_machine, record, repair, services, trial

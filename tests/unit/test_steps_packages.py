@@ -12,7 +12,7 @@ import pytest
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
-from mailha.site.packages import BASE, MACHINE, SITE
+from mailha.site.inventory.packages import BASE, MACHINE, SITE
 from mailha.steps import apt, packages, repositories, rpm_repositories
 from mailha.steps.packages import MTA, NodeSoftware, select
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from fake_pair import interrupted, serving_pair
 from mailha.cli.setup_answer import serve_request
-from mailha.site.packages import DPKG
+from mailha.site.inventory.packages import DPKG
 from mailha.sync.settings import SyncPlaces
 from mailha.tasks.task import HANDED_OVER
 from mailha.tasks.update.upgrades import REBOOT_FLAG

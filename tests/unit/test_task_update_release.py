@@ -19,7 +19,7 @@ from mailha.node.commands import ChildResult
 from mailha.pair.node import shell
 from mailha.products.mariadb import data_directory
 from mailha.services import contents
-from mailha.site import inventory, units
+from mailha.site.inventory import inventory, units
 from mailha.site.records import watch_settings
 from mailha.tasks.preflight import INTERPRETER
 from mailha.tasks.update import release_checks, release_dump

@@ -28,7 +28,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.services import contents, records
 from mailha.services.contents import Contents
-from mailha.site.packages import PackageDatabase
+from mailha.site.inventory.packages import PackageDatabase
 from mailha.sync import ssh
 from mailha.sync.settings import SyncSettings
 

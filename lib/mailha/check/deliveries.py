@@ -22,7 +22,7 @@ from mailha.site.model import is_mta, has_site
 def unsafe_orders(cib: Cib, runs_commands: bool) -> list[Mapping[str, str]]:
     """Return the attributes of each order that lets such an MTA stop together with its server.
 
-    runs_commands: see mailha.site.settings.postfix_runs_commands().
+    runs_commands: see mailha.site.inventory.missing_settings.postfix_runs_commands().
     """
     servers = {server.identifier for server in mail_servers(cib)}
     mtas = {

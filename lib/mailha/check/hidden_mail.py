@@ -23,8 +23,8 @@ from mailha.node.machine import Machine
 from mailha.pair.paths import SAN_MANUAL
 from mailha.services import contents
 from mailha.site import originals
+from mailha.site.inventory.places import is_within
 from mailha.site.model import has_site
-from mailha.site.places import is_within
 from mailha.sync import ssh_keys
 
 CLUSTER_KEY = "/etc/corosync/authkey"

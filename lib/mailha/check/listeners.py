@@ -17,9 +17,9 @@ from mailha.cluster.cib import Cib
 from mailha.findings.finding import Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
-from mailha.site import units
+from mailha.site.inventory import units
+from mailha.site.inventory.packages import matcher
 from mailha.site.model import has_site
-from mailha.site.packages import matcher
 
 
 def collect(machine: Machine, cib: Cib) -> ListenerFacts:

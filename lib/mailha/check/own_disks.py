@@ -12,7 +12,7 @@ from mailha.node import mounts, paths
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.services import contents
-from mailha.site.places import is_volume, is_within
+from mailha.site.inventory.places import is_volume, is_within
 
 
 class OwnDisks:

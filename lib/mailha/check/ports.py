@@ -21,8 +21,9 @@ from mailha.node.machine import Machine
 from mailha.products.bluemind.firewall import internal_ports
 from mailha.products.postfix.listeners import SMTP_PORT
 from mailha.services.contents import Contents
-from mailha.site import closed_ports, observation, units
+from mailha.site import closed_ports, observation
 from mailha.site.docker import engine
+from mailha.site.inventory import units
 
 _NFT = ("/usr/sbin/nft", "/sbin/nft")
 

@@ -18,7 +18,8 @@ from mailha.pair.node import local
 from mailha.products import programs
 from mailha.products.programs import Loss
 from mailha.services.contents import Contents
-from mailha.site import disk_parents, settings, unstarted
+from mailha.site import disk_parents, unstarted
+from mailha.site.inventory import missing_settings
 
 
 class Requirement(NamedTuple):
@@ -51,7 +52,7 @@ def _relay_faults(machine: Machine, site: Contents) -> list[str]:
                 faults.append(f"{file} is missing")
             elif machine.systemd.units([unit])[unit].enabled == "disabled":
                 faults.append(f"{unit} is disabled")
-    if not settings.has_relay_origin(here, here):
+    if not missing_settings.has_relay_origin(here, here):
         faults.append(f"{programs.STANDBY_POSTFIX_FILE} has another myorigin than the site")
     return faults
 

@@ -11,7 +11,7 @@ import os
 from typing import Mapping
 
 from mailha.node.machine import Machine
-from mailha.site import units
+from mailha.site.inventory import units
 
 START_DURATION = 120.0
 """A service may prepare its files for this many seconds after systemd has called it active."""

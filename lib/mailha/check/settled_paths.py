@@ -11,8 +11,8 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import contents
+from mailha.site.inventory.places import is_within
 from mailha.site.model import SYNC
-from mailha.site.places import is_within
 from mailha.sync import selection, settings
 from mailha.sync.selection import NOT_SELECTED, Selection
 

@@ -32,10 +32,11 @@ from mailha.products.dovecot.product import PRODUCT as DOVECOT
 from mailha.products.kopano.product import PRODUCT as KOPANO
 from mailha.services import contents, records
 from mailha.services.contents import SERVICES, Contents
-from mailha.site import messages, originals, settings, survey, unit_guards, units
-from mailha.site.docker import engine, limits
-from mailha.site.packages import PackageReader
-from mailha.site.places import SYSTEM_DIRECTORIES
+from mailha.site import originals, unit_guards
+from mailha.site.docker import engine
+from mailha.site.inventory import docker_limits, messages, missing_settings, survey, units
+from mailha.site.inventory.packages import PackageReader
+from mailha.site.inventory.places import SYSTEM_DIRECTORIES
 from mailha.sync import cluster, node_identity, pause
 
 MAX_LATE_FILES = 3
@@ -73,9 +74,9 @@ def collect(machine: Machine, cib: Cib, node: str, unknown: list[str],
     facts.of_system = [path for path in site.mounts if path in SYSTEM_DIRECTORIES]
     for row in programs.rows_for_site(site):
         with recorded_in(unknown):
-            facts.unmet.update(settings.find_missing(machine, site, row))
+            facts.unmet.update(missing_settings.find_missing(machine, site, row))
     with recorded_in(unknown):
-        facts.runs_commands = settings.postfix_runs_commands(local(machine))
+        facts.runs_commands = missing_settings.postfix_runs_commands(local(machine))
     with recorded_in(unknown):
         _add_inventory(machine, cib, node, site, facts, packages)
     return facts
@@ -87,9 +88,9 @@ def collect_by_hand(machine: Machine, cib: Cib) -> SiteFacts:
     active = [server for server in mail_servers(cib)
               if records.is_active(machine, server.identifier)]
     if active:
-        facts.runs_commands = settings.postfix_runs_commands(local(machine))
+        facts.runs_commands = missing_settings.postfix_runs_commands(local(machine))
     if any(map(DOVECOT.runs, active)):
-        facts.bypasses_server = settings.delivers_without_dovecot(local(machine))
+        facts.bypasses_server = missing_settings.delivers_without_dovecot(local(machine))
     has_exim = any(resource.type.startswith("exim") for resource in all_resources(cib))
     rows = []
     if any(map(CYRUS.runs, active)):
@@ -101,7 +102,7 @@ def collect_by_hand(machine: Machine, cib: Cib) -> SiteFacts:
     if active and senders and (has_exim or copies_exim):
         rows.append(programs.EXIM_DEFERRAL)
     for row in rows:
-        facts.unmet.update(settings.inspect(machine, row))
+        facts.unmet.update(missing_settings.inspect(machine, row))
     return facts
 
 
@@ -161,7 +162,7 @@ def _add_inventory(machine: Machine, cib: Cib, node: str, site: Contents, facts:
                    for socket in unit.listens
                    if socket.rpartition(":")[0].strip("[]") in local_addresses]
     if engine.is_mail_server(site) and engine.is_running(machine):
-        facts.docker = dict(limits.problems(machine, site.to_json()))
+        facts.docker = dict(docker_limits.problems(machine, site.to_json()))
 
 
 def _is_message(path: str) -> bool:

@@ -37,11 +37,11 @@ from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.products.catalog import of_resource
 from mailha.services import records
-from mailha.site import places
+from mailha.site.inventory import places
+from mailha.site.inventory.packages import SITE, PackageDatabase, PackageReader
+from mailha.site.inventory.places import is_within
+from mailha.site.inventory.survey import POSTFIX_DIRECTORIES
 from mailha.site.model import has_site
-from mailha.site.packages import SITE, PackageDatabase, PackageReader
-from mailha.site.places import is_within
-from mailha.site.survey import POSTFIX_DIRECTORIES
 from mailha.sync import pause, ssh
 
 TIMEOUT = 10.0

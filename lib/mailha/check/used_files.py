@@ -26,8 +26,8 @@ from mailha.node.open_files import OpenFile
 from mailha.node.processes import Process
 from mailha.products.catalog import in_cluster, mail_servers, of_resource
 from mailha.services import contents, records
-from mailha.site import places, units
-from mailha.site.packages import matcher
+from mailha.site.inventory import places, units
+from mailha.site.inventory.packages import matcher
 from mailha.site.records.watch_settings import RUN_DIRECTORY
 from mailha.sync.selection import is_valid_path
 

@@ -15,7 +15,7 @@ from mailha.flow.ports import OpenPort
 from mailha.flow.result import PresentedCertificate, ProbeResult
 from mailha.node.machine import Machine
 from mailha.products.postfix.instances import TIMEOUT
-from mailha.site import units
+from mailha.site.inventory import units
 
 HTTPS_PORT = 443
 

@@ -18,8 +18,8 @@ from mailha.pair.waiting import wait_until
 from mailha.products.cyrus import users as cyrus
 from mailha.products.dovecot import doveadm
 from mailha.products.postfix import settings as postfix
-from mailha.site import messages
 from mailha.site.docker import flush
+from mailha.site.inventory import messages
 
 LOG = logging.getLogger(__name__)
 

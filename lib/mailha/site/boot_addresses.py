@@ -12,7 +12,7 @@ import re
 from typing import Collection
 
 from mailha.node.machine import Machine
-from mailha.site.places import read_text
+from mailha.site.inventory.places import read_text
 from mailha.sync.node_identity import Identity
 
 FILES = (

@@ -16,8 +16,9 @@ from typing import Sequence
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.services.contents import Contents
-from mailha.site import handshake, units
+from mailha.site import handshake
 from mailha.site.handshake import PROTOCOLS, SMTP, TLS_FIRST
+from mailha.site.inventory import units
 
 STANDARD_PORTS = (*PROTOCOLS, 80)
 

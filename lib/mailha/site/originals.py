@@ -19,8 +19,8 @@ from mailha.node import documents, labels, mounts
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.paths import BACKUP_SUFFIX
-from mailha.site.packages import PackageDatabase
-from mailha.site.places import is_within, relocation_targets, topmost
+from mailha.site.inventory.packages import PackageDatabase
+from mailha.site.inventory.places import is_within, relocation_targets, topmost
 from mailha.sync import safe_paths
 
 RECORD = "/var/lib/mailha/originals.json"

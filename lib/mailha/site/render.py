@@ -194,7 +194,7 @@ def order_mta(patch: Patch, site: Site, runs_commands: bool) -> None:
     A Postfix that talks to a known server defers, so the two stop at the same time. Any command
     could bounce mail instead, and a missing filter could make the MTA reject mail.
 
-    runs_commands: see mailha.site.settings.postfix_runs_commands().
+    runs_commands: see mailha.site.inventory.missing_settings.postfix_runs_commands().
     """
     assert site.mta is not None
     if site.contents.server and site.mta.agent != SERVICES_AGENT and not runs_commands:

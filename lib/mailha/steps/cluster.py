@@ -21,7 +21,8 @@ from mailha.pair.paths import DIRECTORY
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
 from mailha.prove import scheduler
-from mailha.site import render, settings
+from mailha.site import render
+from mailha.site.inventory import missing_settings
 from mailha.site.model import Pair, Site
 from mailha.site.patch import Patch, validate
 from mailha.steps import drbd, transitions
@@ -243,7 +244,7 @@ class LoadSite(Step):
         patch = render.new_pair(
             self._site,
             old=is_old_pacemaker(self.node),
-            runs_commands=settings.postfix_runs_commands(self.node),
+            runs_commands=missing_settings.postfix_runs_commands(self.node),
         )
         expiry = self.node.run(["date", "-u", "-d", "1 hour", "+%FT%TZ"])
         render.first_start(patch, self._site, expiry)

@@ -13,7 +13,8 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site.docker import banners, engine, limits, service, storage, traffic
+from mailha.site.docker import banners, engine, service, traffic
+from mailha.site.inventory import docker_limits, docker_storage
 from mailha.steps import configuration, packages
 from mailha.steps.step import Step
 
@@ -32,12 +33,12 @@ NOTE = (
 def require_movable(node: Node, site: Contents) -> None:
     """Raise errors.Failed if Docker is the mail server, and could not fail over as this site."""
     if engine.is_mail_server(site):
-        _refuse(node, node.call(limits.problems, listed=site.to_json(), timeout=TIMEOUT))
+        _refuse(node, node.call(docker_limits.problems, listed=site.to_json(), timeout=TIMEOUT))
 
 
 def require_no_other_runtime(node: Node) -> None:
     """Raise errors.Failed if the mail server is in a container that mailha cannot move."""
-    _refuse(node, node.call(limits.foreign_listeners))
+    _refuse(node, node.call(docker_limits.foreign_listeners))
 
 
 def _refuse(node: Node, problems: Sequence[tuple[str, str]]) -> None:
@@ -103,7 +104,9 @@ def for_rehearsal(machine: Machine) -> dict[str, list[str]]:
         "networks": subnets(machine),
         "servers": sorted(servers - machine.sockets.local_addresses()),
         "resolvers": resolvers,
-        "queues": sorted({glob.escape(queue) for _, queue in storage.queues(machine) if queue}),
+        "queues": sorted(
+            {glob.escape(queue) for _, queue in docker_storage.queues(machine) if queue}
+        ),
     }
 
 

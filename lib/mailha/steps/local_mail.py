@@ -13,7 +13,7 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.products.programs import Program
-from mailha.site import settings
+from mailha.site.inventory import missing_settings
 from mailha.site.model import Pair
 from mailha.steps.step import Step
 
@@ -50,7 +50,9 @@ class RelayLocalMail(Step):
                 self.node.run(["systemctl", "enable", "--quiet", "--now", "--no-block", unit])
             else:
                 script = programs.STANDBY_VARIABLES + row.standby
-                self.node.script(script, self._pair.site.ip, settings.origin(self._pair.active))
+                self.node.script(
+                    script, self._pair.site.ip, missing_settings.origin(self._pair.active)
+                )
 
 
 class SetRelayOrigin(Step):
@@ -68,11 +70,11 @@ class SetRelayOrigin(Step):
 
     def done(self) -> bool:
         """Return True if the node has no relay for local mail, or the relay has this myorigin."""
-        return settings.has_relay_origin(self.node, self._active)
+        return missing_settings.has_relay_origin(self.node, self._active)
 
     def apply(self) -> None:
         """Change the relay's settings. The relay runs only while its node is the standby."""
-        self.node.script(programs.CHANGE_RELAY_ORIGIN, settings.origin(self._active))
+        self.node.script(programs.CHANGE_RELAY_ORIGIN, missing_settings.origin(self._active))
 
 
 def root_address(standby: Node) -> str:

@@ -19,9 +19,9 @@ from mailha.pair.calls import remote
 from mailha.pair.copying import COPY_TIMEOUT, rsync
 from mailha.services import contents
 from mailha.services.contents import Contents
+from mailha.site.inventory.places import is_within
+from mailha.site.inventory.survey import INVENTORY_TIMEOUT
 from mailha.site.model import Pair
-from mailha.site.places import is_within
-from mailha.site.survey import INVENTORY_TIMEOUT
 from mailha.steps import skeleton
 from mailha.steps.step import Step
 from mailha.sync.selection import ancestors

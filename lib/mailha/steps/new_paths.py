@@ -22,8 +22,8 @@ from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.ownership import MAILDROP, MESSAGES
 from mailha.services import contents, records
 from mailha.services.contents import SERVICES, Contents
-from mailha.site import places
-from mailha.site.packages import MACHINE, kind_of
+from mailha.site.inventory import places
+from mailha.site.inventory.packages import MACHINE, kind_of
 from mailha.site.records.watch_settings import RUN_DIRECTORY
 from mailha.status import comparison
 from mailha.steps import skeleton

@@ -19,9 +19,9 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import CommandFailed, Node
-from mailha.site.packages import (BASE, DPKG, MACHINE, SITE, PackageDatabase, is_docker, kind_of,
-                                  matcher)
-from mailha.site.places import matches
+from mailha.site.inventory.packages import (BASE, DPKG, MACHINE, SITE, PackageDatabase, is_docker,
+                                            kind_of, matcher)
+from mailha.site.inventory.places import matches
 from mailha.steps import apt, progress, repositories, rpm, rpm_repositories
 from mailha.steps.step import Step
 

@@ -23,7 +23,7 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.paths import DIRECTORY
-from mailha.site.packages import SITE, PackageDatabase, matcher
+from mailha.site.inventory.packages import SITE, PackageDatabase, matcher
 from mailha.sync import safe_paths
 
 JOURNAL = f"{DIRECTORY}/renumbering"

@@ -17,8 +17,8 @@ from mailha.node import editor, parents
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.products.postfix.agent import DEFAULT_QUEUE
-from mailha.site import places
-from mailha.site.packages import PackageDatabase
+from mailha.site.inventory import places
+from mailha.site.inventory.packages import PackageDatabase
 from mailha.sync import empty_copies, selection
 from mailha.sync.empty_copies import EmptyCopy, describe
 

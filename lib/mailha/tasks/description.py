@@ -23,11 +23,11 @@ from mailha.node import documents, firewall
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.services.contents import Contents
-from mailha.site import survey, units
 from mailha.site.backup import layout
-from mailha.site.docker import engine, storage
-from mailha.site.packages import BASE
-from mailha.site.places import topmost
+from mailha.site.docker import engine
+from mailha.site.inventory import docker_storage, survey, units
+from mailha.site.inventory.packages import BASE
+from mailha.site.inventory.places import topmost
 from mailha.status.gather import View
 from mailha.steps import apt, docker, packages, private_ports, rpm, skeleton, sudo_rules
 
@@ -221,7 +221,7 @@ def _add_containers(
 ) -> None:
     if engine.is_mail_server(site):
         result.networks = docker.subnets(machine)
-        result.queues = sorted({queue for _, queue in storage.queues(machine) if queue})
+        result.queues = sorted({queue for _, queue in docker_storage.queues(machine) if queue})
 
 
 def _directories(top: str) -> Iterator[tuple[str, os.stat_result]]:

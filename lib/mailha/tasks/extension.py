@@ -15,11 +15,12 @@ from mailha.pair.node import Node
 from mailha.products.catalog import in_cluster
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.services.contents import MAILSERVER, MTA, PARTS, Contents
-from mailha.site import survey, unstarted
-from mailha.site.inventory import is_named
+from mailha.site import unstarted
+from mailha.site.inventory import survey
+from mailha.site.inventory.inventory import is_named
+from mailha.site.inventory.survey import SiteSurvey
+from mailha.site.inventory.units import is_dropped_instance
 from mailha.site.model import Pair, Site
-from mailha.site.survey import SiteSurvey
-from mailha.site.units import is_dropped_instance
 from mailha.steps.units import properties
 
 

@@ -20,7 +20,7 @@ from mailha.services.clients import LIST_NAME
 from mailha.site.backup import layout
 from mailha.site.backup.dumping import DumpRunner
 from mailha.site.backup.layout import DatabaseDump
-from mailha.site.places import is_within
+from mailha.site.inventory.places import is_within
 from mailha.steps.databases import locate
 from mailha.tasks.description import Description, OmittedFiles
 

@@ -16,10 +16,10 @@ from mailha.node.machine import Machine
 from mailha.pair.node import Node, shell
 from mailha.pair.software import install_hint
 from mailha.services.contents import FILE, ISOLATED, RESTORED, SINGLE_FILE, UNREPAIRED
-from mailha.site.inventory import Inventory
+from mailha.site.inventory.inventory import Inventory
+from mailha.site.inventory.survey import MAILBOX_PORTS
 from mailha.site.model import Pair
 from mailha.site.records import spare
-from mailha.site.survey import MAILBOX_PORTS
 from mailha.steps import configuration, corosync
 
 TOOLS = {

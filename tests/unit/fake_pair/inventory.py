@@ -12,9 +12,9 @@ from fake_pair import isolation
 from fake_pair.registry import on, remote, replaces, run_unchanged
 
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS
-from mailha.site import survey
-from mailha.site.inventory import Inventory, is_named
-from mailha.site.units import InventoryUnit
+from mailha.site.inventory import survey
+from mailha.site.inventory.inventory import Inventory, is_named
+from mailha.site.inventory.units import InventoryUnit
 
 run_unchanged("survey.count_files")
 

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from fake_pair.registry import failure, notify, on, program, remote, run_unchanged, script
 
 from mailha.services import contents, records
-from mailha.site.messages import SUBJECT
+from mailha.site.inventory.messages import SUBJECT
 from mailha.tasks.setup.steps import incoming, rehearsal
 
 run_unchanged("units.lacks_guard", "units.write_guards", "units.remove_guards")

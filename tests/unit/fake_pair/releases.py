@@ -6,7 +6,7 @@ from __future__ import annotations
 from fake_pair.registry import on, program, remote, run_unchanged
 
 from mailha.services import contents
-from mailha.site.packages import DPKG
+from mailha.site.inventory.packages import DPKG
 from mailha.tasks.update import release_checks, release_steps
 
 NEW_UNIT = "php8.4-fpm.service"

@@ -6,8 +6,8 @@ Each NAME.service in machine.inventory is a package, with its configuration in /
 
 from __future__ import annotations
 
-from mailha.site.packages import SITE
-from mailha.site.units import InventoryUnit
+from mailha.site.inventory.packages import SITE
+from mailha.site.inventory.units import InventoryUnit
 from mailha.sync import peers
 
 from fake_pair import openssh
@@ -81,7 +81,7 @@ def empty_list(machine, **arguments):
     return []
 
 
-@replaces("mailha.site.units.of_site")
+@replaces("mailha.site.inventory.units.of_site")
 def no_further_units(machine, staying):
     return set()
 

@@ -19,7 +19,7 @@ from mailha.findings.finding import Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
 from mailha.services import contents, records
-from mailha.site.packages import PackageReader
+from mailha.site.inventory.packages import PackageReader
 
 
 def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[str]

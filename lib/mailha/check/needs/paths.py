@@ -31,9 +31,9 @@ from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services.contents import Contents
-from mailha.site import places
-from mailha.site.packages import SITE, PackageReader, kind_of, matcher
-from mailha.site.places import is_within
+from mailha.site.inventory import places
+from mailha.site.inventory.packages import SITE, PackageReader, kind_of, matcher
+from mailha.site.inventory.places import is_within
 from mailha.sync import needed
 from mailha.sync.scanning import LARGEST_FILE
 from mailha.sync.selection import NOT_SELECTED, select_site

@@ -16,9 +16,9 @@ from mailha.node.machine import Machine
 from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site import address_move
-from mailha.site import units as site_units
+from mailha.site.inventory import units as site_units
+from mailha.site.inventory.packages import matcher
 from mailha.site.model import has_site
-from mailha.site.packages import matcher
 from mailha.sync.node_identity import UNIT_DIRECTORY
 from mailha.sync.selection import select_site
 

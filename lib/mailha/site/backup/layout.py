@@ -24,8 +24,8 @@ from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
 from mailha.site import addresses, service, unit_guards
+from mailha.site.inventory.places import is_within, topmost
 from mailha.site.model import STORAGE, SYNC
-from mailha.site.places import is_within, topmost
 from mailha.site.records import spare
 from mailha.sync.profiles import PROFILES
 

@@ -12,6 +12,6 @@ forwarding  whether Docker's firewall rules still lead clients to the containers
 flush       the flush of the mail queues after a container's start
 postfix     the instances of Postfix in the containers, for the probe
 health      which containers are dead or hung
-storage     where the containers keep their data and their mail queues
-limits      what setup refuses, and `mailha check` reports
+
+The search for the containers' data is in mailha.site.inventory.
 """

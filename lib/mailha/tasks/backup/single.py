@@ -19,9 +19,9 @@ from mailha.pair.node import local
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services import contents
 from mailha.services.contents import JOBS, RESTORED, RESTORED_SITE, SINGLE_FILE, Contents
-from mailha.site import survey
 from mailha.site.backup import layout
-from mailha.site.places import matches, read_text
+from mailha.site.inventory import survey
+from mailha.site.inventory.places import matches, read_text
 from mailha.steps import units
 from mailha.sync.selection import ancestors
 from mailha.tasks import description

@@ -11,7 +11,7 @@ from mailha.common import errors
 from mailha.flow.clients import REFUSED, reply_of
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
-from mailha.site import messages
+from mailha.site.inventory import messages
 from mailha.tasks.drill.mail import DrillMailbox, DrillSender, Smtp, is_deferred
 from mailha.tasks.drill.reasons import RefusalPrinter
 

@@ -18,7 +18,7 @@ from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.products import counters, dumps
 from mailha.products.counters import MANUAL, DatabaseCounters
-from mailha.site.places import is_within
+from mailha.site.inventory.places import is_within
 from mailha.steps.counters import (
     counters_in_database,
     FILES,

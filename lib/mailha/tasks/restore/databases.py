@@ -15,7 +15,7 @@ from mailha.common import errors
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed
 from mailha.products.dumps import sqlite
-from mailha.site.places import is_within
+from mailha.site.inventory.places import is_within
 from mailha.steps import databases
 from mailha.sync import safe_paths
 from mailha.tasks.restore.extracted import OF_DISK, ExtractedBackup

@@ -29,7 +29,7 @@ from mailha.services.data import MARKER
 from mailha.site import closed_ports
 from mailha.site.backup import layout
 from mailha.site.docker import engine
-from mailha.site.places import is_within, matches, read_text, topmost
+from mailha.site.inventory.places import is_within, matches, read_text, topmost
 from mailha.site.records import spare
 from mailha.steps import sudo_rules
 from mailha.steps import skeleton

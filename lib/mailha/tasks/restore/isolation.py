@@ -19,10 +19,10 @@ from mailha.pair.node import Node, local
 from mailha.services import guards
 from mailha.services.contents import ISOLATED, JOBS, RESTORED, UNREPAIRED, Contents
 from mailha.site import lost_addresses
-from mailha.site import units as site_units
 from mailha.site.docker import engine
-from mailha.site.packages import SITE, PackageDatabase
-from mailha.site.places import matches
+from mailha.site.inventory import units as site_units
+from mailha.site.inventory.packages import SITE, PackageDatabase
+from mailha.site.inventory.places import matches
 from mailha.steps import docker, units
 from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.unit import UNIT as TASK_UNIT

@@ -22,7 +22,7 @@ from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services import contents
 from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE
 from mailha.site.backup import layout
-from mailha.site.places import ALWAYS_MOVING, is_volume, is_within
+from mailha.site.inventory.places import ALWAYS_MOVING, is_volume, is_within
 from mailha.steps import configuration, queue_mounts, skeleton, sudo_rules, units, users
 from mailha.steps.step import Step
 from mailha.sync import accounts

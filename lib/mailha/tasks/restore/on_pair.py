@@ -19,8 +19,9 @@ from mailha.products.dumps import kind_of
 from mailha.services import release
 from mailha.site import addresses
 from mailha.site.backup import layout
-from mailha.site.docker import engine, storage
-from mailha.site.places import is_within
+from mailha.site.docker import engine
+from mailha.site.inventory import docker_storage
+from mailha.site.inventory.places import is_within
 from mailha.steps import runner, transitions, units, users
 from mailha.steps.counters import NAME as COUNTERS
 from mailha.steps.runner import Reporter
@@ -148,7 +149,7 @@ class PairRestore(Restore):
         queues.require_holdable(self.machine, saved)
         known, running = queues.in_backup(saved), []
         if engine.is_mail_server(self._site) and engine.is_running(self.machine):
-            running = [queue for _, queue in storage.queues(self.machine) if queue]
+            running = [queue for _, queue in docker_storage.queues(self.machine) if queue]
         for queue in running:
             if not saved.has(os.path.dirname(queue)) and any(queues.files(queue)):
                 problem = f"{queue} has messages, but the backup's containers have another queue"

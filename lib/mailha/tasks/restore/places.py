@@ -21,7 +21,7 @@ from mailha.pair.node import Node, local
 from mailha.products.bluemind import profile as bluemind
 from mailha.products.database_servers import is_database
 from mailha.services.data import MIN_FREE
-from mailha.site.places import is_within
+from mailha.site.inventory.places import is_within
 from mailha.steps.step import Step
 from mailha.sync import generation, safe_paths, selection
 from mailha.tasks.description import Description

@@ -30,7 +30,7 @@ from mailha.products.postfix.queue import HELD
 from mailha.products.postfix.settings import MAIN_CF
 from mailha.products.programs.others import OTHER_MTAS
 from mailha.site.docker import engine, postfix
-from mailha.site.places import matches
+from mailha.site.inventory.places import matches
 from mailha.sync import safe_paths
 from mailha.tasks.restore import exim_queue
 from mailha.tasks.restore.extracted import ExtractedBackup

@@ -16,7 +16,7 @@ from mailha.products.postfix.agent import INSTANCE, PLAIN
 from mailha.services.contents import JOBS, MTA, SERVICES, Contents
 from mailha.site import lost_addresses
 from mailha.site.docker import engine
-from mailha.site.units import ports_of
+from mailha.site.inventory.units import ports_of
 from mailha.steps import units
 from mailha.tasks.restore.extracted import ExtractedBackup
 

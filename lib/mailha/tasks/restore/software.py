@@ -16,8 +16,8 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.site.docker import engine
-from mailha.site.packages import MACHINE, SITE, is_docker
-from mailha.site.places import read_text
+from mailha.site.inventory.packages import MACHINE, SITE, is_docker
+from mailha.site.inventory.places import read_text
 from mailha.steps import apt, packages, repositories, rpm, rpm_repositories
 from mailha.steps.packages import NodeSoftware
 from mailha.tasks.restore.extracted import ExtractedBackup

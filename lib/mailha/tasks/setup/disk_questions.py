@@ -13,7 +13,7 @@ from mailha.console.terminal import Terminal
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import Node
 from mailha.products.product import Volume
-from mailha.site import source_mounts
+from mailha.site.inventory import source_mounts
 from mailha.steps import disk, drbd, luns, proofs
 from mailha.steps.corosync import CommonNetwork
 from mailha.tasks.setup.steps import data

@@ -15,9 +15,10 @@ from typing import Sequence
 from mailha.products import programs
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
-from mailha.site import render, survey, unstarted
+from mailha.site import render, unstarted
+from mailha.site.inventory import survey
+from mailha.site.inventory.places import SYSTEM_DIRECTORIES
 from mailha.site.patch import Patch
-from mailha.site.places import SYSTEM_DIRECTORIES
 from mailha.steps import cluster, config_sync, corosync, local_mail, units
 from mailha.steps.named_paths import AddNamedPaths
 from mailha.steps.retiring import DisableUnits

@@ -13,13 +13,13 @@ from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.services.contents import JOBS, MAILSERVER, SERVICES, SERVICES_AGENT, Contents, SiteUnit
-from mailha.site import survey
 from mailha.site.docker import engine
-from mailha.site.inventory import Inventory
+from mailha.site.inventory import survey
+from mailha.site.inventory.inventory import Inventory
+from mailha.site.inventory.places import may_move
+from mailha.site.inventory.survey import SiteSurvey
+from mailha.site.inventory.units import ports_of
 from mailha.site.model import Pair
-from mailha.site.places import may_move
-from mailha.site.survey import SiteSurvey
-from mailha.site.units import ports_of
 from mailha.steps import docker
 
 MACHINE = "machine"

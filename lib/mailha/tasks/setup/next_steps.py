@@ -11,8 +11,8 @@ from mailha.pair.calls import remote
 from mailha.products import programs
 from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.services.contents import SERVICES_AGENT
-from mailha.site import survey
 from mailha.site.docker import engine
+from mailha.site.inventory import survey
 from mailha.site.model import Pair
 
 AS_BEFORE = "as before, on the active node."

@@ -10,7 +10,8 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.prove import proof, reading, verdict
-from mailha.site import render, survey
+from mailha.site import render
+from mailha.site.inventory import survey
 from mailha.site.model import Pair, Site
 from mailha.steps import cluster, config_sync, corosync, fencing, volumes
 from mailha.steps.corosync import CommonNetwork

@@ -17,8 +17,8 @@ from mailha.pair.node import Node
 from mailha.products.product import Primitive, operations
 from mailha.site import address_move, routed
 from mailha.site.address_agent import AGENT, MOVE_TIMEOUT, OUTSIDE_TEST
+from mailha.site.inventory.places import is_within
 from mailha.site.model import Pair, Site
-from mailha.site.places import is_within
 from mailha.steps import corosync
 from mailha.steps.corosync import CommonNetwork
 

@@ -15,13 +15,14 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
 from mailha.services import guards
 from mailha.services.contents import MAILSERVER, MTA, Contents
-from mailha.site import render, survey
+from mailha.site import render
 from mailha.site.addresses import FloatingAddress
-from mailha.site.docker import engine, storage
-from mailha.site.inventory import Inventory
+from mailha.site.docker import engine
+from mailha.site.inventory import docker_storage, survey
+from mailha.site.inventory.inventory import Inventory
+from mailha.site.inventory.places import is_within
+from mailha.site.inventory.survey import SiteSurvey
 from mailha.site.model import Pair, Site
-from mailha.site.places import is_within
-from mailha.site.survey import SiteSurvey
 from mailha.steps import (
     cluster,
     configuration,
@@ -122,7 +123,7 @@ class SiteQuestions:
         contents = self._add_standby_extras(contents, standby, surveys[standby.name].inventory)
         omitted = list(contents.machine)
         if site_survey.title == engine.TITLE:
-            omitted += active.call(storage.container_mounts)
+            omitted += active.call(docker_storage.container_mounts)
         volumes = self._questions.retry(
             lambda: self.disks.choose(
                 active,

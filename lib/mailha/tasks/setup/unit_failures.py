@@ -13,7 +13,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.services import managers
-from mailha.site import units
+from mailha.site.inventory import units
 
 MAX_RESTARTS = 3
 """A unit that systemd restarts slowly never reaches the state "failed"."""

@@ -10,7 +10,7 @@ from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 from mailha.common import errors
 from mailha.node.commands import ChildResult, describe_exit
 from mailha.products.dumps.sqlite import SIDE_FILES
-from mailha.site.places import is_within
+from mailha.site.inventory.places import is_within
 from mailha.sync.selection import ancestors
 
 ANY_FILE = "+! */"

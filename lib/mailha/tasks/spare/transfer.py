@@ -30,7 +30,7 @@ from mailha.node.machine import Machine
 from mailha.pair.copying import FILES_VANISHED
 from mailha.site.backup import layout
 from mailha.site.backup.layout import DatabaseDump
-from mailha.site.places import is_within
+from mailha.site.inventory.places import is_within
 from mailha.site.records.spare import RUN_DIRECTORY
 from mailha.status.gather import View
 from mailha.steps.runner import Reporter

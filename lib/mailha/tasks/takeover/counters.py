@@ -26,7 +26,7 @@ from mailha.products.catalog import of_resource
 from mailha.products.counters import MANUAL, DatabaseCounters, continued
 from mailha.site import service
 from mailha.site.backup import layout
-from mailha.site.places import is_within
+from mailha.site.inventory.places import is_within
 from mailha.steps import counters, databases, transitions
 from mailha.steps.placement import QUIET_POLLS
 from mailha.steps.roles import ClusterStep

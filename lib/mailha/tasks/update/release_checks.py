@@ -16,10 +16,10 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node, local
 from mailha.products import config_tests
 from mailha.services import contents
-from mailha.site import inventory, survey, units
+from mailha.site.inventory import inventory, survey, units
+from mailha.site.inventory.packages import PackageDatabase
+from mailha.site.inventory.places import is_within
 from mailha.site.model import Site
-from mailha.site.packages import PackageDatabase
-from mailha.site.places import is_within
 from mailha.steps import configuration
 from mailha.steps.switchover import CONFIG_SYNC
 from mailha.sync import accounts

@@ -22,7 +22,7 @@ from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.postfix.settings import MAIN_CF
 from mailha.services import contents
-from mailha.site import address_files, closed_ports, render, survey
+from mailha.site import address_files, closed_ports, render
 from mailha.site.addresses import (
     FloatingAddress,
     additional_name,
@@ -30,6 +30,7 @@ from mailha.site.addresses import (
     is_address,
     new_additional,
 )
+from mailha.site.inventory import survey
 from mailha.site.model import Pair
 from mailha.site.patch import Patch
 from mailha.steps import cluster, transitions, units

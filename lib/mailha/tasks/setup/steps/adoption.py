@@ -21,10 +21,11 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site import messages, originals, render
+from mailha.site import originals, render
+from mailha.site.inventory import messages
+from mailha.site.inventory.places import is_within
+from mailha.site.inventory.units import open_files, processes
 from mailha.site.model import Pair
-from mailha.site.places import is_within
-from mailha.site.units import open_files, processes
 from mailha.steps import cluster, configuration, proofs, retiring, transitions, units
 from mailha.steps.step import Step
 from mailha.tasks import unfinished

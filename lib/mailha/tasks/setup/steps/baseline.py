@@ -12,8 +12,9 @@ from mailha.common import errors
 from mailha.flow import delivery
 from mailha.pair.node import Node
 from mailha.products import programs
-from mailha.site import messages, observation
+from mailha.site import observation
 from mailha.site.docker import engine
+from mailha.site.inventory import messages
 from mailha.site.model import Pair
 from mailha.steps import configuration, docker, watch_timer
 from mailha.steps.state import Uncommitted

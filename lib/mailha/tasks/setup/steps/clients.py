@@ -9,7 +9,8 @@ from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.services.clients import CLIENTS_AGENT
 from mailha.services.contents import SERVICES
-from mailha.site import model, render, settings
+from mailha.site import model, render
+from mailha.site.inventory import missing_settings
 from mailha.site.model import Pair, Site
 from mailha.site.patch import Patch, order_name
 from mailha.steps import cluster
@@ -46,7 +47,7 @@ class AddClientResources(Step):
         if site.mta and not _has_own_filter(running, site):
             order = running.by_id(order_name(site.server[-1].name, site.mta.name))
             if order is not None and order.get("kind") == "Optional":  # as setup has made it
-                render.order_mta(patch, site, settings.postfix_runs_commands(self.node))
+                render.order_mta(patch, site, missing_settings.postfix_runs_commands(self.node))
         cluster.ApplyPatch(self.node, self.title, lambda: patch).apply()
         return ""
 

@@ -21,9 +21,9 @@ from mailha.node.mounts import MountTable
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
-from mailha.site import units
-from mailha.site.places import MAILBOXES, is_within
-from mailha.site.source_mounts import location, paths_to, trees
+from mailha.site.inventory import units
+from mailha.site.inventory.places import MAILBOXES, is_within
+from mailha.site.inventory.source_mounts import location, paths_to, trees
 from mailha.sync.account_files import administrators
 
 GRACE = 10.0

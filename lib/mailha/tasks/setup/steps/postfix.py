@@ -21,7 +21,8 @@ from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
 from mailha.products.postfix.sync_hooks import ALIAS_FILES
 from mailha.products.product import Volume
-from mailha.site import render, settings
+from mailha.site import render
+from mailha.site.inventory import missing_settings
 from mailha.site.model import Pair
 from mailha.site.patch import Patch
 from mailha.steps import cluster, local_mail, queue_mounts, transitions, units
@@ -106,7 +107,7 @@ class AddPostfix(Step):
         self.queue = f"{volume.place}/{PRODUCT.resource}"
         self._resource = PRODUCT.primitive({"queue_dir": self.queue})
         self._patch = Patch(old=cluster.is_old_pacemaker(self.node))
-        runs_commands = settings.postfix_runs_commands(self.node)
+        runs_commands = missing_settings.postfix_runs_commands(self.node)
         render.add_mta(self._patch, replace(pair.site, mta=self._resource), runs_commands)
         self._patch.order(volume.resource, PRODUCT.resource)
 

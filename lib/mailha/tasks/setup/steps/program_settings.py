@@ -19,7 +19,8 @@ from mailha.products import programs
 from mailha.products.postfix.settings import MAIN_CF
 from mailha.products.programs import Program
 from mailha.services import contents
-from mailha.site import senders, settings
+from mailha.site import senders
+from mailha.site.inventory import missing_settings
 from mailha.site.model import Pair
 from mailha.steps import corosync, units
 from mailha.steps.configuration import SCAN_TIMEOUT
@@ -84,7 +85,7 @@ def _incomplete_rows(machine: Machine) -> list[int]:
     return [
         programs.TABLE.index(row)
         for row in programs.rows_for_site(site)
-        if settings.find_missing(machine, site, row)
+        if missing_settings.find_missing(machine, site, row)
     ]
 
 

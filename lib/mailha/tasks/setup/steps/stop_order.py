@@ -7,7 +7,7 @@ from typing import Mapping
 
 from mailha.check.deliveries import unsafe_orders
 from mailha.pair.cluster import Cluster
-from mailha.site import settings
+from mailha.site.inventory import missing_settings
 from mailha.site.patch import Patch
 from mailha.steps import cluster
 from mailha.steps.step import Step
@@ -31,4 +31,4 @@ class StopMtaFirst(Step):
 
     def _orders(self) -> list[Mapping[str, str]]:
         running = Cluster(self.node).configuration()
-        return unsafe_orders(running, settings.postfix_runs_commands(self.node))
+        return unsafe_orders(running, missing_settings.postfix_runs_commands(self.node))

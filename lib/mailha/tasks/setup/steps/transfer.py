@@ -13,7 +13,8 @@ from mailha.products.product import Volume
 from mailha.services import contents
 from mailha.services.contents import JOBS, MTA
 from mailha.site import originals
-from mailha.site.docker import engine, storage
+from mailha.site.docker import engine
+from mailha.site.inventory import docker_storage
 from mailha.site.model import Pair
 from mailha.steps import corosync, drbd, homes, proofs, units
 from mailha.steps.state import COMMITTED, MOVED, Uncommitted
@@ -73,7 +74,7 @@ class FirstCopy(CopyStep):
             listed = self.site.contents
             omitted = list(listed.machine)
             if engine.is_mail_server(listed):
-                omitted += self.node.call(storage.container_mounts)
+                omitted += self.node.call(docker_storage.container_mounts)
             self.meter.expect(
                 data.size(self.node, list(listed.mounts), omitted),
                 [volume.place for volume in self.site.volumes],

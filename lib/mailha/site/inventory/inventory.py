@@ -20,12 +20,13 @@ from mailha.common import errors
 from mailha.node import mounts, selinux
 from mailha.node.machine import Machine
 from mailha.services import contents, guards
-from mailha.site import machine_services, plugins, units, used_paths
-from mailha.site.docker import engine, storage
-from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
-from mailha.site.places import (ALWAYS_MOVING, PARENTS, SYSTEM_DIRECTORIES, SitePaths, has_users,
-                                is_volume, is_within, matches, read_text, topmost)
-from mailha.site.units import InventoryUnit
+from mailha.site.docker import engine
+from mailha.site.inventory import docker_storage, machine_services, plugins, units, used_paths
+from mailha.site.inventory.packages import BASE, MACHINE, SITE, PackageDatabase
+from mailha.site.inventory.places import (ALWAYS_MOVING, PARENTS, SYSTEM_DIRECTORIES, SitePaths,
+                                          has_users, is_volume, is_within, matches, read_text,
+                                          topmost)
+from mailha.site.inventory.units import InventoryUnit
 from mailha.sync import own_files
 from mailha.sync.account_files import administrators
 from mailha.sync.selection import Selection
@@ -51,7 +52,7 @@ class Inventory:
     network: network mounts, which must be the same on both nodes.
     kept: the paths that stay on the machine although they could belong to the site.
     excluded, owned, packages: see Contents.
-    plugins: the other packages that the standby needs; see mailha.site.plugins.
+    plugins: the other packages that the standby needs; see mailha.site.inventory.plugins.
     reassigned: the source packages that are assigned to the machine.
     strays: listeners that no unit has started, so that they would be missing after a failover.
     containers: the running containers that do not move.
@@ -113,7 +114,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     """
     result = Inventory(selinux=selinux.mode(machine) == selinux.ENFORCING)
     _classify_units(machine, database, all_units, result, stays, both, of_server)
-    table = storage.machine_mounts(machine) if with_docker else mounts.mounts(machine)
+    table = docker_storage.machine_mounts(machine) if with_docker else mounts.mounts(machine)
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
                              in (mounts.NFS, mounts.NETWORK, mounts.CLUSTER)
                              and not is_within(mount.mount_point, ["/run", "/proc", "/root"])})
@@ -129,7 +130,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     if not system_users and not has_users(machine, administrators(machine)):
         places.directories = [path for path in places.directories if path != "/home"]
     if with_docker and engine.is_running(machine):
-        needed = storage.ContainerPaths(machine, database)
+        needed = docker_storage.ContainerPaths(machine, database)
         moves = [*moves, *(path for path in needed.directories if not is_within(path, result.kept))]
         places.files += [path for path in needed.files
                          if not is_within(path, [*taken, *places.files])]

@@ -12,7 +12,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.open_files import of_descriptors
 from mailha.services.contents import SERVICES, SiteUnit
-from mailha.site.packages import SITE, Package, PackageDatabase, kind_of
+from mailha.site.inventory.packages import SITE, Package, PackageDatabase, kind_of
 
 TIMEOUT = 30.0
 

@@ -12,9 +12,9 @@ from typing import Collection, Sequence
 
 from mailha.node.machine import Machine
 from mailha.node.open_files import of_memory
-from mailha.site import units
-from mailha.site.packages import SITE, PackageDatabase, matcher
-from mailha.site.units import InventoryUnit
+from mailha.site.inventory import units
+from mailha.site.inventory.packages import SITE, PackageDatabase, matcher
+from mailha.site.inventory.units import InventoryUnit
 
 _is_loaded_on_demand = matcher(["libsasl2-modules*", "cyrus-sasl-*", "roundcube*"])
 _is_unused = matcher(["*-doc", "*-docs", "*-dev", "*-devel", "*-dbg*", "*-debug*", "*-examples"])

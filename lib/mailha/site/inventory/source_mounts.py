@@ -13,8 +13,8 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount, MountTable, is_at_or_below
 from mailha.pair.calls import remote
-from mailha.site.docker.storage import machine_mounts
-from mailha.site.places import is_within
+from mailha.site.inventory.docker_storage import machine_mounts
+from mailha.site.inventory.places import is_within
 
 RESTRICTIONS = ("nosuid", "nodev", "noexec")
 """The mount options that each directory keeps. A bind mount can have them on its own."""

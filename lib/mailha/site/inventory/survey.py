@@ -23,11 +23,11 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Product, Volume
 from mailha.services import contents as site_list
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
-from mailha.site import inventory, messages, source_mounts, units
 from mailha.site.docker import engine
-from mailha.site.inventory import Inventory
-from mailha.site.packages import SITE, PackageReader
-from mailha.site.units import InventoryUnit
+from mailha.site.inventory import inventory, messages, source_mounts, units
+from mailha.site.inventory.inventory import Inventory
+from mailha.site.inventory.packages import SITE, PackageReader
+from mailha.site.inventory.units import InventoryUnit
 
 MAILBOX_PORTS = {110, 143, 993, 995}
 SMTP = 25

@@ -20,7 +20,7 @@ from mailha.node.machine import Machine
 from mailha.node.mounts import Mount, is_at_or_below
 from mailha.node.packages import Version
 from mailha.node.paths import locate_each
-from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
+from mailha.site.inventory.packages import SITE, PackageDatabase, kind_of, matcher
 from mailha.sync.account_files import is_entry
 from mailha.sync.system_accounts import is_os_account
 

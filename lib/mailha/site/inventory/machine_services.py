@@ -13,10 +13,10 @@ import re
 from typing import Iterable, Sequence
 
 from mailha.node.machine import Machine
-from mailha.site import units
-from mailha.site.packages import MACHINE, PackageDatabase, matcher
-from mailha.site.places import matches, read_text
-from mailha.site.units import InventoryUnit
+from mailha.site.inventory import units
+from mailha.site.inventory.packages import MACHINE, PackageDatabase, matcher
+from mailha.site.inventory.places import matches, read_text
+from mailha.site.inventory.units import InventoryUnit
 
 _MAIL_PORTS = {24, 25, 110, 143, 465, 587, 993, 995}
 

@@ -17,8 +17,8 @@ from typing import Iterable, Iterator, Mapping, NamedTuple
 
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.site.packages import PackageDatabase, matcher
-from mailha.site.places import is_volume, read_text
+from mailha.site.inventory.packages import PackageDatabase, matcher
+from mailha.site.inventory.places import is_volume, read_text
 from mailha.sync import account_files
 
 MAX_FILES = 20000

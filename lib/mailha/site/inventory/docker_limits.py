@@ -15,10 +15,10 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.services import contents
 from mailha.services.contents import MAILSERVER, Contents
-from mailha.site import messages, units
-from mailha.site.docker import engine, storage
+from mailha.site.docker import engine
 from mailha.site.docker.engine import Container
-from mailha.site.places import is_within, read_text
+from mailha.site.inventory import docker_storage, messages, units
+from mailha.site.inventory.places import is_within, read_text
 
 SETTINGS = "/etc/docker/daemon.json"
 
@@ -130,29 +130,29 @@ def _storage_problems(machine: Machine, site: Contents, running: Sequence[Contai
         return is_within(path, site.mounts) and not is_within(path, site.machine)
 
     remedy = "put it into a named volume or below /srv, and do not assign it to the machine"
-    for root in storage.roots(machine):
-        if machine.files.exists(root) and not moves(storage.real(machine, root)):
+    for root in docker_storage.roots(machine):
+        if machine.files.exists(root) and not moves(docker_storage.real(machine, root)):
             yield f"Docker's directory {root} does not move", "do not assign it to the machine"
-    for volume in storage.volumes(machine):
+    for volume in docker_storage.volumes(machine):
         kind = (volume["Options"] or {}).get("type", "none")
         if volume["Driver"] != "local" or kind not in ("none", "bind", "tmpfs"):
             yield (
                 f"the volume {volume['Name']} is on other storage, which cannot be rehearsed",
                 "copy its data into an ordinary volume, and remove it",
             )
-    for name, queue in storage.queues(machine):
+    for name, queue in docker_storage.queues(machine):
         if not moves(queue):
             yield f"the mail queue of {name} is in {queue or 'memory'}, which does not move", remedy
     for container in running:
         for mount in container.mounts:
-            source = storage.source_of(machine, mount) if mount["RW"] else ""
+            source = docker_storage.source_of(machine, mount) if mount["RW"] else ""
             if _has_lasting_data(machine, container, source) and not moves(source):
                 yield f"{container.name} has its data in {source}, which does not move", remedy
 
 
 def _has_lasting_data(machine: Machine, container: Container, path: str) -> bool:
     """Return True for mail or a project's data in a place such as /etc or /tmp."""
-    if not is_within(path, [*storage.COPIED, *storage.VOLATILE]):
+    if not is_within(path, [*docker_storage.COPIED, *docker_storage.VOLATILE]):
         return False
     project = container.compose("project.working_dir")
     for directory, names in messages.walk(machine, [path]):
