@@ -8,7 +8,7 @@ from two_machines import AGENTS, LIBRARY
 
 from mailha.common import errors
 from mailha.services import contents
-from mailha.site import originals
+from mailha.site.directories import originals
 from mailha.steps import configuration, volumes
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from mailha.tasks.setup.steps import transfer

@@ -8,7 +8,7 @@ from two_machines import AGENTS, MOUNT_POINT
 
 from mailha.pair import copying
 from mailha.services import contents
-from mailha.site import originals
+from mailha.site.directories import originals
 from mailha.steps import homes, queue_mounts, volumes
 from mailha.sync import ssh_keys
 from mailha.tasks.setup.steps import edited_files, transfer

@@ -14,7 +14,7 @@ from situations import with_fact
 from mailha.check import site as check_site
 from mailha.common import errors
 from mailha.services import contents
-from mailha.site import disk_parents, originals
+from mailha.site.directories import disk_parents, originals
 from mailha.site.inventory import source_mounts
 from mailha.steps import homes, volumes
 from mailha.steps.state import MOVED

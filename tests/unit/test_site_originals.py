@@ -9,7 +9,7 @@ import pytest
 from test_restore import fill, tree
 
 from mailha.node.machine import Machine
-from mailha.site import originals
+from mailha.site.directories import originals
 
 MAIL = {"anna/cur/1": "to anna", "bert/cur/1": "to bert"}
 

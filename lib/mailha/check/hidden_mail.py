@@ -22,7 +22,7 @@ from mailha.node.commands import exit_error
 from mailha.node.machine import Machine
 from mailha.pair.paths import SAN_MANUAL
 from mailha.services import contents
-from mailha.site import originals
+from mailha.site.directories import originals
 from mailha.site.inventory.places import is_within
 from mailha.site.model import has_site
 from mailha.sync import ssh_keys

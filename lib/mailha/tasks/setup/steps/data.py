@@ -21,7 +21,7 @@ from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY, FILES_VANISHED
 from mailha.pair.node import CommandFailed, Node, shell
 from mailha.products.product import Volume
 from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
-from mailha.site import disk_parents
+from mailha.site.directories import disk_parents
 from mailha.site.inventory import source_mounts
 from mailha.site.model import Pair, Site
 from mailha.steps import drbd, proofs

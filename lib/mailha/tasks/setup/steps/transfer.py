@@ -12,7 +12,7 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.product import Volume
 from mailha.services import contents
 from mailha.services.contents import JOBS, MTA
-from mailha.site import originals
+from mailha.site.directories import originals
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_storage
 from mailha.site.model import Pair
