@@ -14,7 +14,8 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
-from mailha.site import addresses, render
+from mailha.site import render
+from mailha.site.addresses import addresses
 from mailha.site.hardware.devices import BMC_PASSWORD, FencingDevice
 from mailha.site.inventory import survey
 from mailha.site.model import Site

@@ -23,7 +23,8 @@ from mailha.cluster.constraints import started_after
 from mailha.pair.cluster import MODIFY
 from mailha.services.clients import WAKE
 from mailha.services.contents import Contents
-from mailha.site import addresses, model, render, service
+from mailha.site import model, render, service
+from mailha.site.addresses import addresses
 from mailha.site.backup import layout
 from mailha.site.patch import SCHEMAS, Patch, validate
 from mailha.steps import drbd, link_check

@@ -11,7 +11,7 @@ from mailha.check.ports import PortFacts, compare
 from mailha.common import errors
 from mailha.products import programs
 from mailha.services import contents
-from mailha.site import closed_ports, senders
+from mailha.site.addresses import closed_ports, senders
 from mailha.steps import private_ports
 from mailha.tasks.setup.steps import baseline, incoming, ports, program_settings
 from mailserver import recipe

@@ -25,7 +25,8 @@ from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY, KEY
 from mailha.products.product import Volume
 from mailha.services import contents
-from mailha.site import addresses, render
+from mailha.site import render
+from mailha.site.addresses import addresses
 from mailha.site.inventory import survey
 from mailha.site.model import Pair, Site
 from mailha.tasks.setup.disk_questions import MOUNT_POINT

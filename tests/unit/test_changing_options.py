@@ -14,6 +14,7 @@ from test_task_restore import served, with_data
 from test_task_update import offering
 
 from mailha.agent import install
+from mailha.site.addresses import closed_ports
 from mailha.site.hardware.devices import FencingDevice
 from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.check import safety
@@ -21,7 +22,6 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.commands import ChildResult
-from mailha.site import closed_ports
 from mailha.tasks.restore import command as restore_command
 
 pytestmark = pytest.mark.all

@@ -9,7 +9,7 @@ from test_site_services_agent import Node
 
 from mailha.common import errors
 from mailha.services.contents import SERVICES
-from mailha.site import closed_ports
+from mailha.site.addresses import closed_ports
 
 
 @pytest.fixture

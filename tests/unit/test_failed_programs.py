@@ -10,7 +10,7 @@ from mailha.cluster import cib, pacemaker
 from mailha.common import errors
 from mailha.pair.node import local
 from mailha.services import contents
-from mailha.site import lost_addresses
+from mailha.site.addresses import lost_addresses
 from mailha.steps import apt, cluster, units
 from mailha.tasks import preflight
 from mailha.tasks.restore import queues

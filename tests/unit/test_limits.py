@@ -16,7 +16,7 @@ from mailha.check import collecting, logins
 from mailha.products.cyrus import users as cyrus
 from mailha.products.cyrus.mailboxes import MailboxList
 from mailha.products.product import Accounts
-from mailha.site import closed_ports
+from mailha.site.addresses import closed_ports
 from mailha.site.inventory import references
 from mailha.sync import accounts
 

@@ -11,7 +11,7 @@ from mailha.check import link_check
 from mailha.check.link_check import ABSENT, HOLD, OFF, ON
 from mailha.cluster import cib
 from mailha.common import errors
-from mailha.site import addresses
+from mailha.site.addresses import addresses
 
 SETUP = "setup --answers /root/answers"
 OLD_AGENT = '<parameter name="ip" unique="1" required="1">\n<content default="" />\n</parameter>\n'

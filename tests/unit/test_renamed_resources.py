@@ -13,7 +13,7 @@ from mailha.check import orphans
 from mailha.cluster import cib
 from mailha.findings.readiness import readiness
 from mailha.services import guards, records
-from mailha.site import address_move
+from mailha.site.addresses import address_move
 
 SERVER = "kopano-server.service"
 

@@ -16,7 +16,8 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.files import Files
 from mailha.services.contents import Contents
-from mailha.site import address_files, render
+from mailha.site import render
+from mailha.site.addresses import address_files
 from mailha.site.hardware.devices import FencingDevice
 from mailha.site.model import Pair
 from mailha.steps import fencing_changes, runner

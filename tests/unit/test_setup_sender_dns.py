@@ -11,8 +11,8 @@ from test_task_setup_address import NEW, NEW6, OLD, sending_pair
 
 from mailha.services import contents
 from mailha.services.contents import Contents, SiteUnit
-from mailha.site import senders
-from mailha.site.dns_records import AddressRecords
+from mailha.site.addresses import senders
+from mailha.site.addresses.dns_records import AddressRecords
 from mailha.steps import corosync
 from mailha.tasks.setup import sender_questions
 

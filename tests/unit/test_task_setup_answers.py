@@ -12,7 +12,7 @@ from test_task_setup_running import of_an_earlier_release
 
 from mailha.console import questions
 from mailha.services import contents
-from mailha.site import closed_ports
+from mailha.site.addresses import closed_ports
 from mailha.steps import disk
 from mailha.tasks.setup import answers_file
 

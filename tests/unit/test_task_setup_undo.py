@@ -11,7 +11,7 @@ from fake_pair.machine import BOOT_TIME
 
 from mailha.pair.paths import KEY
 from mailha.services import guards
-from mailha.site import closed_ports
+from mailha.site.addresses import closed_ports
 from mailha.steps import corosync, units
 from mailha.tasks.setup import dissolve
 from mailha.tasks.setup.steps import single

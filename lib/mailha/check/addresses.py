@@ -18,7 +18,7 @@ from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node.commands import exit_error
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-from mailha.site.addresses import ip_of
+from mailha.site.addresses.addresses import ip_of
 
 ARPING = ("arping", "-D", "-c", "1", "-w", "1", "-I")
 """The iputils version of arping. It waits one second for a reply, which normally never comes."""

@@ -35,7 +35,8 @@ from mailha.products.product import ManagedResource, Product
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
 from mailha.services.release import read as read_last_run
-from mailha.site import address_files, boot_addresses, reach, service
+from mailha.site import reach, service
+from mailha.site.addresses import address_files, boot_addresses
 from mailha.site.inventory.packages import PackageReader
 from mailha.site.model import backing_disks, has_site
 from mailha.sync.account_files import read_lines

@@ -24,7 +24,7 @@ from mailha.flow.result import ProbeResult
 from mailha.node import documents
 from mailha.node.space import Space
 from mailha.products.catalog import of_resource
-from mailha.site.addresses import is_address
+from mailha.site.addresses.addresses import is_address
 from mailha.site.reach import Reach
 from mailha.sync.outdated import Outdated
 from mailha.products.product import MailboxState

@@ -17,7 +17,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.catalog import MAIL_SERVERS, in_cluster, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
-from mailha.site.addresses import is_address
+from mailha.site.addresses.addresses import is_address
 
 
 class PostfixPlace(NamedTuple):

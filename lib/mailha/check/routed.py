@@ -10,7 +10,7 @@ from mailha.cluster import cloud_agents
 from mailha.cluster.cib import all_resources
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.site.address_move import output_file, unit
+from mailha.site.addresses.address_move import output_file, unit
 from mailha.site.routed import RoutedAddress
 
 

@@ -13,7 +13,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, Finding
 from mailha.node.machine import Machine
 from mailha.services import contents
-from mailha.site import address_files, dns_records, senders
+from mailha.site.addresses import address_files, dns_records, senders
 
 WHY = "Other mail servers may reject the site's mail, now or after a failover."
 

@@ -12,7 +12,7 @@ from mailha.cluster import renames
 from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.address_move import (
+from mailha.site.addresses.address_move import (
     DIRECTORY,
     MAX_REPEATS,
     PAUSES,

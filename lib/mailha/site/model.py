@@ -23,8 +23,8 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
 from mailha.services import contents
 from mailha.services.contents import MTA, SERVICES_AGENT, Contents
-from mailha.site import address_move, addresses
-from mailha.site.addresses import FloatingAddress
+from mailha.site.addresses import address_move, addresses
+from mailha.site.addresses.addresses import FloatingAddress
 from mailha.site.docker import engine
 from mailha.site.hardware.devices import FencingDevice
 

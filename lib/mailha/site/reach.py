@@ -17,9 +17,10 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import canonical, describe, listens
 from mailha.products.programs import TRUSTED_TABLE
 from mailha.services import contents
-from mailha.site import address_move, closed_ports, observation, routed
+from mailha.site import observation, routed
 from mailha.site.address_agent import OUTSIDE_TEST
-from mailha.site.address_move import QUERY_TIMEOUT
+from mailha.site.addresses import address_move, closed_ports
+from mailha.site.addresses.address_move import QUERY_TIMEOUT
 from mailha.site.records.watch_settings import STATE_DIRECTORY
 from mailha.site.routed import CONFIRMED
 from mailha.site.service import MailService

@@ -10,7 +10,7 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import local
-from mailha.site import address_move
+from mailha.site.addresses import address_move
 from mailha.steps.state import COMMITTED
 
 UNIT = "mailha-keep-address.service"
@@ -111,7 +111,7 @@ WantedBy=multi-user.target
 
 def keep_line(cidr: str, card: str) -> str:
     """Return the line that follows SCRIPT_TEXT for one address."""
-    # See mailha.site.addresses.new_additional() for the lifetime.
+    # See mailha.site.addresses.addresses.new_additional() for the lifetime.
     options = ["preferred_lft", "0"] if ":" in cidr else []
     return shlex.join(["keep", cidr, card, *options]) + "\n"
 

@@ -12,7 +12,7 @@ from mailha.check.link_check import HOLD, exposed_addresses, is_pending
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
-from mailha.site.addresses import LINK_CHECK, is_address
+from mailha.site.addresses.addresses import LINK_CHECK, is_address
 from mailha.site.patch import Patch
 from mailha.steps import cluster, transitions
 from mailha.steps.step import Step

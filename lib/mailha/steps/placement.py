@@ -21,7 +21,7 @@ from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.site import service as mail_service
-from mailha.site.addresses import ip_of, is_address
+from mailha.site.addresses.addresses import ip_of, is_address
 from mailha.site.model import SYNC, is_mta
 from mailha.site.service import MailService
 from mailha.steps import transitions

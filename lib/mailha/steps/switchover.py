@@ -15,7 +15,7 @@ from mailha.cluster.pacemaker import DEGRADED, Failure
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.waiting import wait_until
-from mailha.site import address_move
+from mailha.site.addresses import address_move
 from mailha.site.model import SYNC
 from mailha.site.service import MailService
 from mailha.status import routed

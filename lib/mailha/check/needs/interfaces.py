@@ -20,7 +20,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-from mailha.site.addresses import ip_of
+from mailha.site.addresses.addresses import ip_of
 
 TIMEOUT = 5.0
 

@@ -15,7 +15,7 @@ from mailha.cluster.cib import Cib, Resource
 from mailha.node.machine import Machine
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site import address_move
+from mailha.site.addresses import address_move
 from mailha.site.inventory import units as site_units
 from mailha.site.inventory.packages import matcher
 from mailha.site.model import has_site

@@ -13,7 +13,8 @@ from mailha.cluster.devices import Device, configured_devices, ways_to_fence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers, of_resource
-from mailha.site import addresses, service
+from mailha.site import service
+from mailha.site.addresses import addresses
 from mailha.site.service import MailService
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.switchover import SwitchOverTo

@@ -16,7 +16,7 @@ from mailha.findings.finding import CRITICAL, WARNING
 from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.flow.clients import REFUSED, ImapRefused
 from mailha.node.machine import Machine
-from mailha.site import address_move
+from mailha.site.addresses import address_move
 from mailha.site.records import history, watch_settings
 from mailha.status import failovers, routed
 from mailha.tasks.drill import failover, final_check, power_cycle, probe_messages, report, watchdog

@@ -12,7 +12,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed, local
 from mailha.pair.software import install_hint
 from mailha.services.contents import Contents
-from mailha.site import address_files, closed_ports, lost_addresses
+from mailha.site.addresses import address_files, closed_ports, lost_addresses
 from mailha.site.docker import engine
 from mailha.steps import address_unit, configuration, docker
 from mailha.steps.address_unit import SCRIPT, TIMEOUT

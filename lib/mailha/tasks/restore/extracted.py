@@ -26,7 +26,7 @@ from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
 from mailha.services import contents, release
 from mailha.services.data import MARKER
-from mailha.site import closed_ports
+from mailha.site.addresses import closed_ports
 from mailha.site.backup import layout
 from mailha.site.docker import engine
 from mailha.site.inventory.places import is_within, matches, read_text, topmost

@@ -18,7 +18,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import Node, local
 from mailha.services import guards
 from mailha.services.contents import ISOLATED, JOBS, RESTORED, UNREPAIRED, Contents
-from mailha.site import lost_addresses
+from mailha.site.addresses import lost_addresses
 from mailha.site.docker import engine
 from mailha.site.inventory import units as site_units
 from mailha.site.inventory.packages import SITE, PackageDatabase

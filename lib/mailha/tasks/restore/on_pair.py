@@ -17,7 +17,7 @@ from mailha.pair.cluster import Cluster
 from mailha.products.catalog import in_cluster
 from mailha.products.dumps import kind_of
 from mailha.services import release
-from mailha.site import addresses
+from mailha.site.addresses import addresses
 from mailha.site.backup import layout
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_storage

@@ -14,7 +14,7 @@ from mailha.pair.waiting import wait_until
 from mailha.products.dumps import kind_of
 from mailha.products.postfix.agent import INSTANCE, PLAIN
 from mailha.services.contents import JOBS, MTA, SERVICES, Contents
-from mailha.site import lost_addresses
+from mailha.site.addresses import lost_addresses
 from mailha.site.docker import engine
 from mailha.site.inventory.units import ports_of
 from mailha.steps import units

@@ -21,7 +21,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.products.postfix import instances, postqueue
 from mailha.services.contents import JOBS
-from mailha.site import lost_addresses
+from mailha.site.addresses import lost_addresses
 from mailha.site.records import watch_settings
 from mailha.tasks.restore import counters, repair, services
 from mailha.tasks.restore.extracted import ExtractedBackup

@@ -15,7 +15,7 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node
-from mailha.site.addresses import FloatingAddress, new_ipv4
+from mailha.site.addresses.addresses import FloatingAddress, new_ipv4
 from mailha.site.inventory.survey import SiteSurvey
 from mailha.site.model import Pair
 from mailha.steps.corosync import CommonNetwork, default_interface

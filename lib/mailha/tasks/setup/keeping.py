@@ -18,7 +18,7 @@ from mailha.node.sockets import canonical
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node
 from mailha.products import programs
-from mailha.site import senders
+from mailha.site.addresses import senders
 from mailha.site.docker import engine
 from mailha.site.model import Pair
 from mailha.steps import address_unit, corosync, docker, runner

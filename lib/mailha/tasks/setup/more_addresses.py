@@ -8,7 +8,7 @@ from typing import Collection
 
 from mailha.console.questions import Questions
 from mailha.node.sockets import canonical
-from mailha.site.addresses import additional_name, new_additional
+from mailha.site.addresses.addresses import additional_name, new_additional
 from mailha.site.model import Pair
 from mailha.tasks.setup import address_questions
 from mailha.tasks.setup.change_questions import MORE, NONE, split_addresses, validate_addresses

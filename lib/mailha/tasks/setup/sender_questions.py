@@ -12,7 +12,7 @@ from mailha.node.sockets import canonical
 from mailha.pair.node import CommandFailed, Node
 from mailha.products import programs
 from mailha.services.contents import Contents
-from mailha.site import senders
+from mailha.site.addresses import senders
 from mailha.site.model import Pair
 
 ANSWER = "sender-dns"

@@ -16,7 +16,7 @@ from mailha.products.product import Primitive, Volume
 from mailha.services import guards
 from mailha.services.contents import MAILSERVER, MTA, Contents
 from mailha.site import render
-from mailha.site.addresses import FloatingAddress
+from mailha.site.addresses.addresses import FloatingAddress
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_storage, survey
 from mailha.site.inventory.inventory import Inventory

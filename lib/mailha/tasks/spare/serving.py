@@ -17,7 +17,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.products.postfix import settings as postfix
 from mailha.services.contents import RESTORED
-from mailha.site import lost_addresses, senders
+from mailha.site.addresses import lost_addresses, senders
 from mailha.site.docker.engine import MAIL_PORTS
 from mailha.steps import address_unit, units
 from mailha.tasks import description, unit

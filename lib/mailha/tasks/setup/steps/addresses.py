@@ -22,8 +22,9 @@ from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.postfix.settings import MAIN_CF
 from mailha.services import contents
-from mailha.site import address_files, closed_ports, render
-from mailha.site.addresses import (
+from mailha.site import render
+from mailha.site.addresses import address_files, closed_ports
+from mailha.site.addresses.addresses import (
     FloatingAddress,
     additional_name,
     ip_of,

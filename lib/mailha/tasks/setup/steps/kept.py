@@ -17,7 +17,7 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
-from mailha.site import boot_addresses, senders
+from mailha.site.addresses import boot_addresses, senders
 from mailha.site.docker import engine
 from mailha.site.model import Pair
 from mailha.steps import docker, units

@@ -19,7 +19,7 @@ from mailha.products import programs
 from mailha.products.postfix.settings import MAIN_CF
 from mailha.products.programs import Program
 from mailha.services import contents
-from mailha.site import senders
+from mailha.site.addresses import senders
 from mailha.site.inventory import missing_settings
 from mailha.site.model import Pair
 from mailha.steps import corosync, units

@@ -19,8 +19,8 @@ from mailha.pair.calls import remote
 from mailha.products import programs
 from mailha.products.postfix import settings as postfix
 from mailha.services.contents import Contents
-from mailha.site import address_files, dns_records
-from mailha.site.dns_records import AddressRecords
+from mailha.site.addresses import address_files, dns_records
+from mailha.site.addresses.dns_records import AddressRecords
 from mailha.site.docker import engine
 
 MAX_DOMAINS = 12
