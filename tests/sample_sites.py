@@ -18,7 +18,7 @@ from mailha.site import render
 from mailha.site.addresses import addresses
 from mailha.site.hardware.devices import BMC_PASSWORD, FencingDevice
 from mailha.site.inventory import survey
-from mailha.site.model import Site
+from mailha.site.model.model import Site
 
 GENERAL = "mail"
 """The group of a mail server for which mailha has no agent."""

@@ -23,9 +23,10 @@ from mailha.cluster.constraints import started_after
 from mailha.pair.cluster import MODIFY
 from mailha.services.clients import WAKE
 from mailha.services.contents import Contents
-from mailha.site import model, render, service
+from mailha.site import render
 from mailha.site.addresses import addresses
 from mailha.site.backup import layout
+from mailha.site.model import mail_service, model
 from mailha.site.patch import SCHEMAS, Patch, validate
 from mailha.steps import drbd, link_check
 from mailha.steps.corosync import CommonNetwork, NetworkCard
@@ -282,7 +283,7 @@ def require_ban_to_stop_only_services(machine, cib):
         return clusterplan.plan(machine, machine.path("/new.xml").read_text())
 
     parsed = cib_model.parse(cib.encode())
-    server = service.find(parsed).server
+    server = mail_service.find(parsed).server
     services = layout.resources(parsed, server).services
     following = {resource.identifier for resource in cib_model.all_resources(parsed)
                  if resource.agent in (model.SYNC, model.STORAGE) or resource.value("part") == WAKE}

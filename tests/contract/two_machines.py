@@ -28,7 +28,7 @@ from mailha.services import contents
 from mailha.site import render
 from mailha.site.addresses import addresses
 from mailha.site.inventory import survey
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from twonode import image, linux, pair
 from twonode.bare import BareSandbox

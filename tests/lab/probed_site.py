@@ -82,7 +82,7 @@ _PROBE = f"""
 import dataclasses, json, sys, time
 from mailha.flow import mailbox, probe
 from mailha.node.machine import Machine
-from mailha.site.service import MailService
+from mailha.site.model.mail_service import MailService
 from mailha.site.records.watch_settings import WatchSettings
 
 options = json.loads(sys.argv[1])

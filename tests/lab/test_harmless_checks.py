@@ -46,7 +46,7 @@ postconf postscreen_cache_map= postscreen_greet_action=enforce
 LOOK = f"""
 from mailha.node.machine import Machine
 from mailha.site import reach, routed
-from mailha.site.service import MailService
+from mailha.site.model.mail_service import MailService
 
 routed.TEST_PORTS, MailService.addresses = {PORTS}, ["{ADDRESS}", "{ADDRESS6}"]
 for _ in range(10):

@@ -135,11 +135,11 @@ def test_node_that_boots_alone_fences_the_other_one_and_takes_over(lab, traffic)
 HOLD_SERVICES = """
 from mailha.cluster import cib
 from mailha.node.machine import Machine
-from mailha.site import service
 from mailha.site.backup import layout
+from mailha.site.model import mail_service
 from mailha.tasks.takeover import hold
 configuration = cib.read(Machine(), 30)
-resources = layout.resources(configuration, service.find(configuration).server)
+resources = layout.resources(configuration, mail_service.find(configuration).server)
 hold.place(Machine(), [*resources.services, *resources.jobs], None)
 """
 """Leaves what a takeover with DRBD leaves if it is killed while it fences the other node."""

@@ -20,7 +20,7 @@ from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
 from mailha.node import drbd
 from mailha.site.hardware.devices import FencingDevice
-from mailha.site.model import WITNESS
+from mailha.site.model.model import WITNESS
 
 MIRROR = primitive("mirror", "ocf:linbit:drbd", drbd_resource="mail")
 

@@ -25,8 +25,8 @@ from mailha.flow import probe
 from mailha.flow.result import FILE, MESSAGE, SMTP, Outcome, PresentedCertificate, ProbeResult
 from mailha.node import documents, space
 from mailha.node.commands import ChildResult
+from mailha.site.model.mail_service import MailService
 from mailha.site.records import watch_settings
-from mailha.site.service import MailService
 from mailha.status import parts
 from mailha.status.report import StatusReport
 

@@ -13,7 +13,7 @@ from test_cli_check import CRM_MON, answer_for_bob, node, proof_result  # noqa: 
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import QUERY
 from mailha.node import drbd
-from mailha.site.model import SYNC
+from mailha.site.model.model import SYNC
 from mailha.steps.switchover import switchover_steps
 from mailha.tasks import roles
 from mailha.tasks.takeover import plan as takeover

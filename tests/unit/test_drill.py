@@ -21,7 +21,7 @@ from kopano.standin.link import Item, ServerRefused
 
 from mailha.cluster import cib
 from mailha.common import errors
-from mailha.site.service import MailService
+from mailha.site.model.mail_service import MailService
 from mailha.tasks.drill import failover, final_check, mail, probe_messages, report
 from mailha.tasks.drill import command as drill
 from mailha.tasks.drill.failover import TimelineEvent

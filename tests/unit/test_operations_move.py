@@ -16,7 +16,7 @@ from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, NodeUnreachable
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import cluster, watch_timer
 from mailha.tasks.setup import move
 from mailha.tasks.setup.steps import continuity, data, transfer

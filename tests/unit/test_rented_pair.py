@@ -19,8 +19,8 @@ from test_task_update import UPDATE, offering
 from mailha.alerts import delivery
 from mailha.console.questions import Questions
 from mailha.products.product import Primitive
-from mailha.site import model
 from mailha.site.addresses import address_move
+from mailha.site.model import model
 from mailha.site.patch import Patch
 from mailha.steps.corosync import CommonNetwork
 from mailha.tasks.setup import routed_questions

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from mailha.common import errors
-from mailha.site.model import Pair, backing_disks
+from mailha.site.model.model import Pair, backing_disks
 from mailha.steps import drbd
 from mailha.tasks.replace.steps import require_other_disk
 

@@ -17,8 +17,8 @@ from mailha.console.terminal import Terminal
 from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
-from mailha.site import model
-from mailha.site.model import Pair
+from mailha.site.model import model
+from mailha.site.model.model import Pair
 from mailha.site.records.watch_settings import FILE, WatchSettings
 from mailha.steps import cluster, watch_timer
 from mailha.tasks.setup import alert_questions

@@ -18,7 +18,7 @@ from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.site.inventory.inventory import Inventory
 from mailha.site.inventory.units import InventoryUnit
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import configuration, drbd
 from mailha.tasks import preflight
 from mailha.tasks.setup import inventory_screen

@@ -15,7 +15,7 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.site import render
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.tasks.setup import comparison, next_steps
 from mailha.tasks.setup.change_questions import ChangeQuestions
 

@@ -9,7 +9,7 @@ from scripted_node import ScriptedNode, interrupted_at_each_command
 import sample_sites
 from mailha.common import errors
 from mailha.services import contents
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import runner
 from mailha.tasks.setup.steps import adoption
 

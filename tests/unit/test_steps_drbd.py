@@ -11,7 +11,7 @@ from scripted_node import ScriptedNode
 
 from mailha.common import errors
 from mailha.node.drbd import parse
-from mailha.site.model import backing_disks
+from mailha.site.model.model import backing_disks
 from mailha.steps import drbd
 from mailha.steps.corosync import CommonNetwork, NetworkCard
 

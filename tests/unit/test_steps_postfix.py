@@ -19,7 +19,7 @@ from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.pair.cluster import MODIFY
 from mailha.services.contents import Contents
-from mailha.site import model
+from mailha.site.model import model
 from mailha.steps import cluster, runner
 from mailha.steps.queue_mounts import CopyQueueMounts
 from mailha.tasks.setup import running_pair

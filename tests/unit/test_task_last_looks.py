@@ -25,7 +25,7 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.pair.node import shell
 from mailha.pair.paths import BACKUP_SUFFIX
-from mailha.site import model
+from mailha.site.model import model
 from mailha.steps import corosync, drbd, runner
 from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks import unit

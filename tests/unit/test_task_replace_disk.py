@@ -13,7 +13,7 @@ from fake_pair import disks, interrupted, serving_pair
 from fake_pair import drbd as fake_drbd
 
 from mailha.node.drbd import STATUS
-from mailha.site.model import backing_disks
+from mailha.site.model.model import backing_disks
 from mailha.steps import drbd
 
 VOLUME, NEW = "/dev/data0/mailha", "/dev/disk/by-id/ata-new"

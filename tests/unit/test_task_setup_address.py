@@ -7,7 +7,7 @@ import pytest
 from fake_pair import interrupted, serving_pair
 
 from mailha.services import contents
-from mailha.site import model
+from mailha.site.model import model
 from mailha.tasks.setup import change
 from mailha.tasks.setup.steps.addresses import CHANGED
 

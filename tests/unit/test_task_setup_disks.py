@@ -8,7 +8,7 @@ import sample_sites
 from fake_pair import FakePair, disks
 from fake_pair.drbd import SYNC_TIME
 from mailha.common import errors
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import corosync, disk, drbd, runner, volumes
 
 

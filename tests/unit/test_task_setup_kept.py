@@ -23,9 +23,9 @@ from test_task_setup import (  # noqa: F401 (a fixture)
 from mailha.console import questions
 from mailha.products.postfix.settings import MASTER_CF
 from mailha.services import contents
-from mailha.site import model
 from mailha.site.addresses import boot_addresses
 from mailha.site.docker import engine
+from mailha.site.model import model
 from mailha.site.records import watch_settings
 from mailha.steps import address_unit, corosync, docker
 from mailha.sync import hosts

@@ -10,7 +10,7 @@ from mailha.check.ports import PortFacts
 from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.pair.node import CommandFailed
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import private_ports
 from mailha.tasks.setup import network_questions
 

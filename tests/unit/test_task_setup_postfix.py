@@ -8,7 +8,7 @@ from fake_pair import serving_pair
 
 from mailha.common import errors
 from mailha.products import programs
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import runner
 from mailha.steps.local_mail import SetRelayOrigin
 from mailha.tasks.setup.steps.postfix import AddPostfix

@@ -10,7 +10,7 @@ from fake_pair.interruptions import kill
 from fake_pair.machine import BOOT_TIME
 from mailha.cluster.watchdog import LINK
 from mailha.common import errors
-from mailha.site import model
+from mailha.site.model import model
 from mailha.steps import corosync, runner
 from mailha.steps.watchdog import (
     DEVICE,

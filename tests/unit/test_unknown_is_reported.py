@@ -25,7 +25,7 @@ from mailha.products.dovecot import doveconf
 from mailha.products.kopano.product import PRODUCT as KOPANO
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.site.inventory import messages
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps.drbd import WaitForMirror
 from mailha.sync import freshness
 from mailha.tasks import unit

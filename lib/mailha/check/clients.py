@@ -25,7 +25,7 @@ from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, WAKE, waking
 from mailha.services.clients.connections import ClientConnection
 from mailha.services.contents import JOBS, SERVICES_AGENT
-from mailha.site.model import has_site
+from mailha.site.model.model import has_site
 from mailha.site.patch import order_name
 from mailha.site.render import client_resources
 

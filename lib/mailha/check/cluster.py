@@ -19,11 +19,11 @@ from mailha.cluster.quorum import QuorumVotes
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
-from mailha.site import service
+from mailha.site.model import mail_service
+from mailha.site.model.mail_service import MailService
 from mailha.site.monitor_pause import MonitorPause
 from mailha.site.records.replacement import Replacement
 from mailha.site.routed import RoutedAddress
-from mailha.site.service import MailService
 
 LINK_STATUS_COMMAND = ("/usr/sbin/corosync-cfgtool", "-s")
 _LINK_STATES = {"localhost", "connected", "disconnected"}
@@ -77,7 +77,7 @@ class Situation:
     @functools.cached_property
     def service(self) -> MailService | None:
         """The mail service, or None if the cluster has none."""
-        return service.find(self.cib)
+        return mail_service.find(self.cib)
 
     @property
     def active_nodes(self) -> set[str]:

@@ -35,10 +35,11 @@ from mailha.products.product import ManagedResource, Product
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
 from mailha.services.release import read as read_last_run
-from mailha.site import reach, service
+from mailha.site import reach
 from mailha.site.addresses import address_files, boot_addresses
 from mailha.site.inventory.packages import PackageReader
-from mailha.site.model import backing_disks, has_site
+from mailha.site.model import mail_service
+from mailha.site.model.model import backing_disks, has_site
 from mailha.sync.account_files import read_lines
 from mailha.sync.cluster import addresses as floating_addresses
 
@@ -92,7 +93,7 @@ class Inspection:
 
 def mail_space(here: Inspection) -> list[space.Space]:
     """Return the usage of the mail file systems that are mounted here."""
-    mail = service.find(here.cib)
+    mail = mail_service.find(here.cib)
     if mail is None:
         return []
     mounted = _mounted_directories(mail, mounts.mounts(here.machine))
@@ -101,7 +102,7 @@ def mail_space(here: Inspection) -> list[space.Space]:
 
 def own_space(here: Inspection) -> list[space.Space]:
     """Return the usage of the local file systems, if the cluster has a mail server."""
-    mail = service.find(here.cib)
+    mail = mail_service.find(here.cib)
     if mail is None:
         return []
     table = mounts.mounts(here.machine)
@@ -111,7 +112,7 @@ def own_space(here: Inspection) -> list[space.Space]:
     return space.measure(here.machine, local, TIMEOUT)
 
 
-def _mounted_directories(mail: service.MailService, table: mounts.MountTable) -> list[str]:
+def _mounted_directories(mail: mail_service.MailService, table: mounts.MountTable) -> list[str]:
     # Skip a disk that is not mounted: its directory would show the usage of the root file system.
     return [directory for directory in mail.directories if directory.startswith("/")
             and table.find(directory).device != table.find("/").device]
@@ -287,7 +288,7 @@ def site_needs(here: Inspection) -> NeedsFacts | None:
 
 def port_paths(here: Inspection) -> reach.Reach:
     """Return the paths to the site's ports."""
-    mail = service.find(here.cib)
+    mail = mail_service.find(here.cib)
     return reach.test(here.machine, mail, here.facts.node) if mail else reach.Reach()
 
 
@@ -300,13 +301,13 @@ def sources(machine: Machine, cib: Cib) -> list[str]:
 
 def addresses_at_boot(machine: Machine, cib: Cib) -> dict[str, str]:
     """Return the files that give the node a floating address at boot."""
-    mail = service.find(cib)
+    mail = mail_service.find(cib)
     return boot_addresses.find(machine, mail.addresses) if mail else {}
 
 
 def old_addresses(here: Inspection) -> dict[str, str]:
     """Return the files that still contain a previous floating address."""
-    mail = service.find(here.cib)
+    mail = mail_service.find(here.cib)
     if not mail or not mail.address or len(here.cib.members()) != 2:
         return {}
     return address_files.find_outdated_addresses(

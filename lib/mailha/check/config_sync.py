@@ -12,7 +12,7 @@ from contextlib import suppress
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.model import SYNC
+from mailha.site.model.model import SYNC
 from mailha.sync import control, outdated
 from mailha.sync.outdated import Outdated
 from mailha.sync.settings import SyncPlaces

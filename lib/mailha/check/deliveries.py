@@ -16,7 +16,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.catalog import mail_servers
 from mailha.services.contents import SERVICES_AGENT
-from mailha.site.model import is_mta, has_site
+from mailha.site.model.model import is_mta, has_site
 
 
 def unsafe_orders(cib: Cib, runs_commands: bool) -> list[Mapping[str, str]]:

@@ -24,7 +24,7 @@ from mailha.pair.paths import SAN_MANUAL
 from mailha.services import contents
 from mailha.site.directories import originals
 from mailha.site.inventory.places import is_within
-from mailha.site.model import has_site
+from mailha.site.model.model import has_site
 from mailha.sync import ssh_keys
 
 CLUSTER_KEY = "/etc/corosync/authkey"

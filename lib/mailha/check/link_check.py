@@ -28,7 +28,7 @@ from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
 from mailha.site.addresses.addresses import LINK_CHECK, is_address
-from mailha.site.model import has_site
+from mailha.site.model.model import has_site
 
 AGENT = "/usr/lib/ocf/resource.d/heartbeat/IPaddr2"
 

@@ -19,7 +19,7 @@ from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
 from mailha.site.inventory import units
 from mailha.site.inventory.packages import matcher
-from mailha.site.model import has_site
+from mailha.site.model.model import has_site
 
 
 def collect(machine: Machine, cib: Cib) -> ListenerFacts:

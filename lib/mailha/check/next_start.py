@@ -26,8 +26,8 @@ from mailha.products import config_tests, start_needs
 from mailha.products.catalog import of_resource
 from mailha.products.product import validation_call
 from mailha.services import contents, records, updating
-from mailha.site import service
-from mailha.site.model import SYNC
+from mailha.site.model import mail_service
+from mailha.site.model.model import SYNC
 
 TIMEOUT = 8.0
 """The limit for all tests together, in seconds. The other node waits for these facts."""
@@ -67,7 +67,7 @@ def collect(machine: Machine, cib: Cib, managed_units: Iterable[str]) -> list[St
 def _validations(machine: Machine, cib: Cib) -> Iterator[_Test]:
     """Yield the validation of each of mailha's resources that runs here."""
     with_mail_server: set[str] = set()
-    for mail in service.find_all(cib):
+    for mail in mail_service.find_all(cib):
         if records.is_active(machine, mail.server):
             with_mail_server.update(member.identifier for member in mail.members)
     for resource in filter(parameters.is_checked, all_resources(cib)):

@@ -19,8 +19,8 @@ from mailha.cluster.disks import filesystems
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster, mail_servers
-from mailha.site.model import SYNC, is_mta
-from mailha.site.service import MailService
+from mailha.site.model.mail_service import MailService
+from mailha.site.model.model import SYNC, is_mta
 from mailha.sync.kept import OVERWRITTEN
 
 BOUNCES_MAIL = "The server has no mailboxes on that node, and bounces all mail that reaches it."

@@ -12,7 +12,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import contents
 from mailha.site.inventory.places import is_within
-from mailha.site.model import SYNC
+from mailha.site.model.model import SYNC
 from mailha.sync import selection, settings
 from mailha.sync.selection import NOT_SELECTED, Selection
 

@@ -41,7 +41,7 @@ from mailha.site.inventory import places
 from mailha.site.inventory.packages import SITE, PackageDatabase, PackageReader
 from mailha.site.inventory.places import is_within
 from mailha.site.inventory.survey import POSTFIX_DIRECTORIES
-from mailha.site.model import has_site
+from mailha.site.model.model import has_site
 from mailha.sync import pause, ssh
 
 TIMEOUT = 10.0

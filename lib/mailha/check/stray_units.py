@@ -20,7 +20,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.products.catalog import in_cluster
 from mailha.products.product import Product
-from mailha.site.model import has_site
+from mailha.site.model.model import has_site
 
 
 def collect(here: Inspection) -> list[str]:

@@ -32,9 +32,9 @@ from mailha.products.programs import TRUSTED_TABLE
 from mailha.services import contents, records
 from mailha.site.docker import engine, health
 from mailha.site.docker import postfix as docker_postfix
+from mailha.site.model.mail_service import MailService
 from mailha.site.records import watch_settings
 from mailha.site.records.watch_settings import WatchSettings
-from mailha.site.service import MailService
 
 PROBE_TIMEOUT = 55.0
 """Time limit for a whole probe, in seconds, so that it ends before the next one is due."""

@@ -21,9 +21,9 @@ from mailha.site import observation, routed
 from mailha.site.address_agent import OUTSIDE_TEST
 from mailha.site.addresses import address_move, closed_ports
 from mailha.site.addresses.address_move import QUERY_TIMEOUT
+from mailha.site.model.mail_service import MailService
 from mailha.site.records.watch_settings import STATE_DIRECTORY
 from mailha.site.routed import CONFIRMED
-from mailha.site.service import MailService
 
 FILE = f"{STATE_DIRECTORY}/ports.json"
 

@@ -11,7 +11,7 @@ from mailha.services.clients import CLIENTS_AGENT, HOLD, WAKE
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
 from mailha.site import mounts_agent, render_fencing, services_agent
 from mailha.site.docker import engine
-from mailha.site.model import ALERT, ALERT_PROGRAM, PING, SYNC, Site
+from mailha.site.model.model import ALERT, ALERT_PROGRAM, PING, SYNC, Site
 from mailha.site.patch import Patch
 
 DEFAULTS = {

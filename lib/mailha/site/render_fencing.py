@@ -11,7 +11,7 @@ from mailha.cluster.cib import Cib, CibNode, all_resources, name_in_force
 from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.products.product import Primitive, operations
-from mailha.site.model import DISK, SBD, WITNESS, Site
+from mailha.site.model.model import DISK, SBD, WITNESS, Site
 from mailha.site.patch import Patch
 
 GUARD = "ocf:mailha:fencing-guard"

@@ -13,9 +13,9 @@ from typing import Collection, Iterable, Iterator
 from mailha.check.cluster import Situation
 from mailha.findings import catalog, finding
 from mailha.flow.result import OK, UNKNOWN, WARNING
+from mailha.site.model.mail_service import MailService
 from mailha.site.records import watch_settings
 from mailha.site.records.history import BackupResult, latest_backup
-from mailha.site.service import MailService
 from mailha.status.comparison import Comparison
 from mailha.status.parts import when
 from mailha.status.report import BackupPart, neutral

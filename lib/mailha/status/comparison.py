@@ -13,9 +13,9 @@ from mailha.cluster.pacemaker import Status
 from mailha.findings.finding import NOTE, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.site.model.mail_service import MailService
 from mailha.site.records.history import BackupResult, Failover, latest_backup
 from mailha.site.records.watch_settings import RUN_DIRECTORY
-from mailha.site.service import MailService
 
 FILE = f"{RUN_DIRECTORY}/comparison.json"
 

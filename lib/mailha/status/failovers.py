@@ -11,8 +11,8 @@ from mailha.cluster.pacemaker import Status
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.site.model.mail_service import MailService
 from mailha.site.records import history
-from mailha.site.service import MailService
 from mailha.why.record import parse_time
 
 FAILOVER_WINDOW = 300.0

@@ -22,9 +22,9 @@ from mailha.flow.result import read as read_probe
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.site import reach
+from mailha.site.model.mail_service import MailService
 from mailha.site.records import history, schedule, spare
 from mailha.site.records.watch_settings import WatchSettings
-from mailha.site.service import MailService
 from mailha.status import (backups, comparison, failovers, hardware, parts, served, spares, timers,
                            topics)
 from mailha.status.report import StatusReport

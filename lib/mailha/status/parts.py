@@ -23,11 +23,11 @@ from mailha.flow.result import (CRITICAL, MAX_AGE, OK, STATES, UNKNOWN, WARNING,
                                 duration)
 from mailha.node.space import Space
 from mailha.services.clients import CLIENTS_AGENT
-from mailha.site.model import ALERT_PROGRAM, SYNC
+from mailha.site.model.mail_service import MailService, find_all
+from mailha.site.model.model import ALERT_PROGRAM, SYNC
 from mailha.site.records.history import Failover
 from mailha.site.records.watch_settings import FILE as WATCH_FILE
 from mailha.site.records.watch_settings import WatchSettings
-from mailha.site.service import MailService, find_all
 from mailha.status import topics
 from mailha.status.comparison import Comparison
 from mailha.status.report import (ACTIVE, LOST, OFFLINE, STANDBY, CopyPart, DiskPart, FlowPart,

@@ -11,7 +11,7 @@ from mailha.pair.node import Node
 from mailha.pair.paths import KEY, KNOWN_HOSTS
 from mailha.pair.ssh import agent_options
 from mailha.pair.waiting import wait_until
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps.configuration import SCAN_TIMEOUT
 from mailha.steps.step import Step
 from mailha.sync import peers

@@ -28,7 +28,7 @@ from mailha.services import contents, guards
 from mailha.services.contents import Contents
 from mailha.site.inventory.packages import PackageDatabase, matcher
 from mailha.site.inventory.places import is_within
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import host_names, named_paths, skeleton
 from mailha.steps.state import Uncommitted
 from mailha.sync import accounts, building, hooks, node_identity, own_files, safe_paths, selection

@@ -20,7 +20,7 @@ from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
 from mailha.site.hardware.disks import DRBD_NOT_CONFIGURED
 from mailha.site.hardware.kernel_modules import DRBD_REMEDY
-from mailha.site.model import backing_disks
+from mailha.site.model.model import backing_disks
 from mailha.steps import blocks
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.state import Uncommitted

@@ -16,10 +16,10 @@ from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import CommandFailed, Node
 from mailha.pair.resolver import resolve
-from mailha.site import model
 from mailha.site.hardware import devices
 from mailha.site.hardware.devices import FencingDevice
-from mailha.site.model import Pair
+from mailha.site.model import model
+from mailha.site.model.model import Pair
 from mailha.steps import bmc, cluster
 from mailha.steps.fencing import read_uuid
 from mailha.steps.step import Step

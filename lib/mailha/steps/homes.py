@@ -11,7 +11,7 @@ from typing import Sequence
 from mailha.node import labels
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.sync import safe_paths
 
 MAX_SIZE = 1 << 20

@@ -8,7 +8,7 @@ import os
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.services import contents
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.sync import hosts
 
 

@@ -14,7 +14,7 @@ from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.products.programs import Program
 from mailha.site.inventory import missing_settings
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps.step import Step
 
 

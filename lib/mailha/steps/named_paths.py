@@ -21,7 +21,7 @@ from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site.inventory.places import is_within
 from mailha.site.inventory.survey import INVENTORY_TIMEOUT
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import skeleton
 from mailha.steps.step import Step
 from mailha.sync.selection import ancestors

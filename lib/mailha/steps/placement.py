@@ -20,10 +20,10 @@ from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
-from mailha.site import service as mail_service
 from mailha.site.addresses.addresses import ip_of, is_address
-from mailha.site.model import SYNC, is_mta
-from mailha.site.service import MailService
+from mailha.site.model import mail_service
+from mailha.site.model.mail_service import MailService
+from mailha.site.model.model import SYNC, is_mta
 from mailha.steps import transitions
 
 CLEANUP_REMEDY = "after fixing the cause, run 'crm_resource --cleanup'"

@@ -19,7 +19,7 @@ from mailha.site import observation
 from mailha.site.addresses import closed_ports
 from mailha.site.addresses.closed_ports import EVERY_INTERFACE, EVERY_PORT, FILE
 from mailha.site.docker import engine
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import drbd, packages
 from mailha.steps.step import Step
 

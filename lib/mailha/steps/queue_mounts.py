@@ -12,7 +12,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import CommandFailed, Node
 from mailha.products.postfix.agent import DEFAULT_QUEUE
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import units
 from mailha.steps.step import Step
 

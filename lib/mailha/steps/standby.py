@@ -8,7 +8,7 @@ from typing import Sequence
 from mailha.common import errors
 from mailha.site.docker import engine
 from mailha.site.inventory.inventory import Inventory
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import docker, packages, sudo_rules, units, users
 from mailha.steps.step import Step
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps.step import Step
 
 PLAN = f"{DIRECTORY}/plan.json"

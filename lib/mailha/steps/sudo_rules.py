@@ -19,7 +19,7 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node, local, shell
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.services import contents
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps.step import Step
 
 Rules = Mapping[str, Any]

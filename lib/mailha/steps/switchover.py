@@ -16,8 +16,8 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.waiting import wait_until
 from mailha.site.addresses import address_move
-from mailha.site.model import SYNC
-from mailha.site.service import MailService
+from mailha.site.model.mail_service import MailService
+from mailha.site.model.model import SYNC
 from mailha.status import routed
 from mailha.status.gather import View
 from mailha.steps.mail_flow import FlowStopped

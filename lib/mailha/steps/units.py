@@ -19,7 +19,7 @@ from mailha.services import contents, guards
 from mailha.services.contents import Contents
 from mailha.site import unit_guards
 from mailha.site.docker import engine
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps.state import PAUSED, STOPPED, Uncommitted
 from mailha.steps.step import Step
 

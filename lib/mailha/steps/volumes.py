@@ -8,7 +8,7 @@ from typing import Callable, Sequence
 from mailha.common import errors
 from mailha.pair.node import Node
 from mailha.products.product import Volume
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import disk, drbd
 from mailha.steps.step import Step
 

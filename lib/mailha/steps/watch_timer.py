@@ -14,7 +14,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.pair.paths import WATCH_BEFORE
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.site.records import watch_settings
 from mailha.site.records.watch_settings import FILE, LINK, MODE, TIMER, WatchSettings
 from mailha.steps.step import Step

@@ -8,7 +8,7 @@ from typing import Sequence
 
 from mailha.common import errors
 from mailha.pair.node import Node
-from mailha.site.model import DISK, WITNESS, Site
+from mailha.site.model.model import DISK, WITNESS, Site
 from mailha.steps import corosync, watchdog, witness
 from mailha.steps.step import Step
 

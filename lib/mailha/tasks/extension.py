@@ -20,7 +20,7 @@ from mailha.site.inventory import survey
 from mailha.site.inventory.inventory import is_named
 from mailha.site.inventory.survey import SiteSurvey
 from mailha.site.inventory.units import is_dropped_instance
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.steps.units import properties
 
 

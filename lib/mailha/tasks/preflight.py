@@ -18,7 +18,7 @@ from mailha.pair.software import install_hint
 from mailha.services.contents import FILE, ISOLATED, RESTORED, SINGLE_FILE, UNREPAIRED
 from mailha.site.inventory.inventory import Inventory
 from mailha.site.inventory.survey import MAILBOX_PORTS
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.site.records import spare
 from mailha.steps import configuration, corosync
 

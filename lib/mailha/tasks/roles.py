@@ -12,7 +12,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.node.machine import Machine
-from mailha.site import service
+from mailha.site.model import mail_service
 from mailha.site.records import watch_settings
 from mailha.status import gather
 from mailha.status.gather import View
@@ -35,7 +35,7 @@ def select_server(view: View, name: str) -> View:
     """Return the view of the mail server that --server names. Raises errors.Failed."""
     if not name and not view.service.has_buddies:
         return view
-    services = service.find_all(view.situation.cib)
+    services = mail_service.find_all(view.situation.cib)
     for candidate in services:
         if name in (candidate.group, candidate.server):
             return view._replace(service=candidate)

@@ -16,7 +16,7 @@ import mailha
 from mailha.alerts import events
 from mailha.cluster import quorum
 from mailha.console import questions
-from mailha.site.model import ALERT_PROGRAM
+from mailha.site.model.model import ALERT_PROGRAM
 from mailha.site.records import watch_settings
 from mailha.steps import corosync
 from mailha.tasks import preflight

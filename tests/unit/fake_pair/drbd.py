@@ -19,7 +19,7 @@ from fake_pair.registry import on, program, script
 from mailha.cluster.mirrors import AGENT
 from mailha.node.drbd import DISKLESS, STATUS, UP_TO_DATE
 from mailha.pair.node import ProgramResult
-from mailha.site.model import backing_disks
+from mailha.site.model.model import backing_disks
 from mailha.steps import drbd
 from mailha.steps.corosync import CommonNetwork, NetworkCard
 

@@ -18,7 +18,7 @@ from mailha.services.contents import Contents
 from mailha.site.addresses import address_move
 from mailha.site.inventory import units as site_units
 from mailha.site.inventory.packages import matcher
-from mailha.site.model import has_site
+from mailha.site.model.model import has_site
 from mailha.sync.node_identity import UNIT_DIRECTORY
 from mailha.sync.selection import select_site
 

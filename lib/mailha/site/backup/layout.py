@@ -23,10 +23,11 @@ from mailha.products.dumps import DUMPS, client_command, kind_of, sqlite
 from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
-from mailha.site import service, unit_guards
+from mailha.site import unit_guards
 from mailha.site.addresses import addresses
 from mailha.site.inventory.places import is_within, topmost
-from mailha.site.model import STORAGE, SYNC
+from mailha.site.model import mail_service
+from mailha.site.model.model import STORAGE, SYNC
 from mailha.site.records import spare
 from mailha.sync.profiles import PROFILES
 
@@ -121,7 +122,7 @@ def resources(cib: Cib, server: str) -> BackupResources:
                 and resource.type not in ADDRESS_MOVERS
                 and resource.type != FENCING_GUARD.name and resource.standard != "stonith"]
     foreign = []
-    for other in service.find_all(cib):
+    for other in mail_service.find_all(cib):
         if other.server not in colocated:
             foreign += [directory.rstrip("/") for directory in other.directories]
     return BackupResources(members, disks, services, jobs, foreign)
@@ -288,7 +289,7 @@ def ban_name(cib: Cib, task: str, resource: str) -> str:
 
     Each of several mail servers has its own ban, which the task of another one must not lift.
     """
-    for mail in service.find_all(cib):
+    for mail in mail_service.find_all(cib):
         if mail.has_buddies and any(member.identifier == resource for member in mail.members):
             return f"{task}-of-{mail.group}"
     return task

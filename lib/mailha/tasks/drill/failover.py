@@ -13,9 +13,9 @@ from mailha.cluster.devices import Device, configured_devices, ways_to_fence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers, of_resource
-from mailha.site import service
 from mailha.site.addresses import addresses
-from mailha.site.service import MailService
+from mailha.site.model import mail_service
+from mailha.site.model.mail_service import MailService
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.switchover import SwitchOverTo
 
@@ -53,7 +53,7 @@ def find(machine: Machine, cib: Cib) -> tuple[MailService, str]:
     """
     places = probes.status_after_probes(machine, QUERY_TIMEOUT).places
     for server in reversed(mail_servers(cib)):
-        mail, nodes = service.find(cib, server.identifier), places.get(server.identifier)
+        mail, nodes = mail_service.find(cib, server.identifier), places.get(server.identifier)
         if mail and nodes:
             return mail, min(nodes)
     raise errors.Failed(

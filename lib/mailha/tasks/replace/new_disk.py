@@ -18,9 +18,9 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.pair.paths import MARKER
 from mailha.pair.waiting import wait_until
-from mailha.site import model
 from mailha.site.hardware import disks
-from mailha.site.model import Pair, Site
+from mailha.site.model import model
+from mailha.site.model.model import Pair, Site
 from mailha.status.gather import View
 from mailha.steps import disk, drbd
 from mailha.steps.step import Step

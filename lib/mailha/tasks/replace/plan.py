@@ -24,11 +24,11 @@ from mailha.pair.resolver import resolve
 from mailha.products import programs
 from mailha.products.catalog import in_cluster
 from mailha.services import guards
-from mailha.site import model
 from mailha.site.hardware.devices import FencingDevice
 from mailha.site.inventory import survey
 from mailha.site.inventory.inventory import Inventory
-from mailha.site.model import Pair, Site
+from mailha.site.model import model
+from mailha.site.model.model import Pair, Site
 from mailha.site.records.replacement import Replacement, unfinished_replacement
 from mailha.status.gather import View
 from mailha.steps import (

@@ -19,7 +19,7 @@ from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY, TESTED_DEVICES
 from mailha.pair.waiting import wait_until
 from mailha.site.hardware import devices
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.site.records.replacement import RECORD
 from mailha.steps import (
     blocks,

@@ -6,7 +6,7 @@ from __future__ import annotations
 from mailha.cluster.watchdog import LINK
 from mailha.common import errors
 from mailha.pair.node import Node
-from mailha.site.model import WITNESS, Pair
+from mailha.site.model.model import WITNESS, Pair
 from mailha.steps import blocks, watchdog, witness
 from mailha.steps.step import Step
 from mailha.steps.watchdog_config import NONE, installation_steps, read_config

@@ -17,7 +17,7 @@ from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node
 from mailha.site.addresses.addresses import FloatingAddress, new_ipv4
 from mailha.site.inventory.survey import SiteSurvey
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps.corosync import CommonNetwork, default_interface
 from mailha.tasks.setup import routed_questions
 from mailha.tasks.setup.change_questions import NONE, validate_address

@@ -23,8 +23,8 @@ from mailha.common import errors
 from mailha.console.questions import YES, EndOfInput, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
-from mailha.site import model
-from mailha.site.model import Pair
+from mailha.site.model import model
+from mailha.site.model.model import Pair
 from mailha.site.records.watch_settings import FILE, TIMER, WatchSettings, parse
 from mailha.steps import runner, watch_timer
 from mailha.tasks.setup.alert_answers import (

@@ -22,7 +22,7 @@ from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY
 from mailha.site.hardware import devices
 from mailha.site.hardware.devices import BMC_PASSWORD, PASSWORD, FencingDevice
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.steps import cluster, config_sync, corosync, docker, fencing_changes
 from mailha.steps.fencing_changes import CERTIFICATE, NEW_PASSWORD_SUFFIX
 from mailha.steps.step import Step

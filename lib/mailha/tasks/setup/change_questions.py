@@ -15,7 +15,7 @@ from mailha.node.machine import Machine
 from mailha.pair.keys import authorize_peer
 from mailha.pair.node import Node
 from mailha.site.hardware.devices import BMC_PASSWORD, PASSWORD
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.steps import configuration, runner
 from mailha.steps.watchdog_config import WatchdogConfig, read_config
 from mailha.tasks import roles, task, unit

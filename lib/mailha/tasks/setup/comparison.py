@@ -13,11 +13,11 @@ from mailha.console.questions import NO, YES, Questions
 from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
 from mailha.pair.paths import MARKER
-from mailha.site import model
 from mailha.site.addresses import closed_ports
 from mailha.site.hardware import devices
 from mailha.site.hardware.devices import FencingDevice
-from mailha.site.model import Site
+from mailha.site.model import model
+from mailha.site.model.model import Site
 from mailha.steps import disk, runner
 from mailha.steps.step import Step
 from mailha.tasks.setup import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from mailha.common import errors
 from mailha.console.terminal import Terminal
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.status import remote, report
 from mailha.steps import local_mail, watch_timer
 from mailha.sync import ssh

@@ -19,7 +19,7 @@ from mailha.site.inventory.inventory import Inventory
 from mailha.site.inventory.places import may_move
 from mailha.site.inventory.survey import SiteSurvey
 from mailha.site.inventory.units import ports_of
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import docker
 
 MACHINE = "machine"

@@ -20,7 +20,7 @@ from mailha.pair.node import TIMEOUT, Node
 from mailha.products import programs
 from mailha.site.addresses import senders
 from mailha.site.docker import engine
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import address_unit, corosync, docker, runner
 from mailha.steps.step import Step
 from mailha.sync import hosts

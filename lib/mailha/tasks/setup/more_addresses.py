@@ -9,7 +9,7 @@ from typing import Collection
 from mailha.console.questions import Questions
 from mailha.node.sockets import canonical
 from mailha.site.addresses.addresses import additional_name, new_additional
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.tasks.setup import address_questions
 from mailha.tasks.setup.change_questions import MORE, NONE, split_addresses, validate_addresses
 from mailha.tasks.setup.steps import addresses, kept

@@ -31,7 +31,7 @@ from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.services import contents
 from mailha.services.contents import PARTS
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.steps import (
     cluster,
     config_sync,

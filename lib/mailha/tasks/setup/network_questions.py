@@ -7,7 +7,7 @@ from mailha.check.ports import describe
 from mailha.console.questions import NO, FatalError, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
 from mailha.pair.node import CommandFailed
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import private_ports
 
 CLOSE_PORTS = "close-ports"

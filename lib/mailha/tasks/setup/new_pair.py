@@ -17,7 +17,7 @@ from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import render
 from mailha.site.hardware.devices import BMC_PASSWORD, PASSWORD
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import corosync, progress, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing

@@ -13,7 +13,7 @@ from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.services.contents import SERVICES_AGENT
 from mailha.site.docker import engine
 from mailha.site.inventory import survey
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 
 AS_BEFORE = "as before, on the active node."
 

@@ -11,7 +11,7 @@ from mailha.findings.finding import Finding
 from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.services.contents import PARTS
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import cluster, config_sync, corosync, link_check, local_mail, units, users
 from mailha.steps.private_ports import ClosePorts
 from mailha.steps.step import Step

@@ -19,7 +19,7 @@ from mailha.site import routed
 from mailha.site.address_agent import AGENT, MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.addresses import address_move
 from mailha.site.inventory.places import is_within
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.steps import corosync
 from mailha.steps.corosync import CommonNetwork
 

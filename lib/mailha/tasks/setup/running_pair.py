@@ -24,7 +24,7 @@ from mailha.pair.cluster import Cluster
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.services import contents
 from mailha.site.inventory.places import is_within
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.site.records import watch_settings
 from mailha.steps import config_sync, configuration, runner
 from mailha.steps.standby import standby_changes

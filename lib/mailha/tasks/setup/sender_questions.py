@@ -13,7 +13,7 @@ from mailha.pair.node import CommandFailed, Node
 from mailha.products import programs
 from mailha.services.contents import Contents
 from mailha.site.addresses import senders
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 
 ANSWER = "sender-dns"
 

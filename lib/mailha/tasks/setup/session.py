@@ -22,7 +22,7 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.keys import public_key, remove_keys
 from mailha.pair.node import Node, local
 from mailha.pair.paths import DIRECTORY
-from mailha.site import model
+from mailha.site.model import model
 from mailha.steps import corosync
 from mailha.steps.interruptions import SIGNALS
 from mailha.steps.step import Step

@@ -22,7 +22,7 @@ from mailha.site.inventory import docker_storage, survey
 from mailha.site.inventory.inventory import Inventory
 from mailha.site.inventory.places import is_within
 from mailha.site.inventory.survey import SiteSurvey
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.steps import (
     cluster,
     configuration,

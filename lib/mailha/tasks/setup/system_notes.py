@@ -11,7 +11,7 @@ from mailha.check.fact_types import SystemFacts
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 
 
 def show(terminal: Terminal, pair: Pair) -> None:

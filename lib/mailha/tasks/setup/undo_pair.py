@@ -14,7 +14,7 @@ from mailha.pair.keys import authorize_peer
 from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.services.contents import SINGLE_UNIT
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import runner
 from mailha.tasks import task, unit
 from mailha.tasks.setup import dissolve

@@ -17,7 +17,7 @@ from mailha.pair import access
 from mailha.pair.keys import public_key
 from mailha.pair.node import Node
 from mailha.pair.resolver import resolve
-from mailha.site.model import DISK, SBD, WITNESS, Site
+from mailha.site.model.model import DISK, SBD, WITNESS, Site
 from mailha.steps import cluster, corosync, disk, witness
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
 from mailha.steps.watchdog_config import (

@@ -14,8 +14,8 @@ from mailha.node import documents, login_text, stalls
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
-from mailha.site import model
 from mailha.site.backup import layout
+from mailha.site.model import model
 from mailha.site.records import history, spare
 from mailha.site.records.spare import RUN_DIRECTORY, SpareContact, SpareSettings, SpareState
 from mailha.status.gather import View

@@ -24,9 +24,9 @@ from mailha.pair.node import CommandFailed, local
 from mailha.products import dumps
 from mailha.products.catalog import of_resource
 from mailha.products.counters import MANUAL, DatabaseCounters, continued
-from mailha.site import service
 from mailha.site.backup import layout
 from mailha.site.inventory.places import is_within
+from mailha.site.model import mail_service
 from mailha.steps import counters, databases, transitions
 from mailha.steps.placement import QUIET_POLLS
 from mailha.steps.roles import ClusterStep
@@ -55,7 +55,7 @@ class RaiseCounters(ClusterStep):
         held = held_for_takeover(cib)
         problems = []
         try:
-            for mail in service.find_all(cib):
+            for mail in mail_service.find_all(cib):
                 if mail.server in held:
                     problems += self._raise(layout.resources(cib, mail.server), held)
             warnings = counters.require_consent(problems, self._ignored)

@@ -23,8 +23,8 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.node import local
 from mailha.products import dumps
 from mailha.products.mariadb.product import PRODUCT as MARIADB
-from mailha.site import service
 from mailha.site.backup import layout
+from mailha.site.model import mail_service
 from mailha.status.gather import View
 from mailha.tasks import unfinished
 
@@ -67,7 +67,7 @@ def _servers_on(cib: Cib, copies: Collection[str]) -> list[str]:
     for resource in all_resources(cib):
         if resource.agent == mirrors.AGENT and resource.value("drbd_resource") in copies:
             primitives.add(resource.identifier)
-    servers = [mail.server for mail in service.find_all(cib)]
+    servers = [mail.server for mail in mail_service.find_all(cib)]
     return [name for name in servers if primitives & constraints.needed_by(cib, [name])]
 
 

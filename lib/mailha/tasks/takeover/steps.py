@@ -11,7 +11,7 @@ from mailha.node import drbd
 from mailha.node.machine import Machine
 from mailha.pair.node import CommandFailed
 from mailha.pair.waiting import wait_until
-from mailha.site.service import MailService
+from mailha.site.model.mail_service import MailService
 from mailha.steps.drbd import force_primary
 from mailha.steps.placement import MailPlacement
 from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep

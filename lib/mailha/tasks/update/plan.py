@@ -25,7 +25,7 @@ from mailha.services import release
 from mailha.site.backup.layout import read_site_list
 from mailha.site.docker import engine
 from mailha.site.inventory.packages import DPKG, MACHINE, SITE, is_docker, kind_of, matcher
-from mailha.site.model import SYNC
+from mailha.site.model.model import SYNC
 from mailha.status.gather import View
 from mailha.steps import apt
 from mailha.steps.placement import pending_switchover

@@ -19,7 +19,7 @@ from mailha.services import contents
 from mailha.site.inventory import inventory, survey, units
 from mailha.site.inventory.packages import PackageDatabase
 from mailha.site.inventory.places import is_within
-from mailha.site.model import Site
+from mailha.site.model.model import Site
 from mailha.steps import configuration
 from mailha.steps.switchover import CONFIG_SYNC
 from mailha.sync import accounts

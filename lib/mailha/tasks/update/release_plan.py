@@ -15,9 +15,9 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, local
-from mailha.site import model
 from mailha.site.backup.layout import read_site_list
 from mailha.site.inventory.packages import matcher
+from mailha.site.model import model
 from mailha.site.records import watch_settings
 from mailha.status.gather import View
 from mailha.steps.switchover import CONFIG_SYNC

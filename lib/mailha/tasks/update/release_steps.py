@@ -16,8 +16,8 @@ from mailha.flow.result import MESSAGE, OK
 from mailha.node.machine import Machine
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, flush_request
-from mailha.site import model
 from mailha.site.inventory import messages, survey
+from mailha.site.model import model
 from mailha.status import remote
 from mailha.steps import apt, drbd, retiring, transitions, units
 from mailha.steps.placement import MailPlacement

@@ -17,7 +17,7 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
 from mailha.pair.waiting import wait_until
 from mailha.site.hardware import kernel_modules
-from mailha.site.service import MailService
+from mailha.site.model.mail_service import MailService
 from mailha.steps import transitions
 from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep, SetService
 from mailha.steps.step import Step

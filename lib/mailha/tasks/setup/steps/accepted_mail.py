@@ -25,7 +25,7 @@ from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY
 from mailha.site.inventory import messages
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup.steps import data
 

@@ -32,7 +32,7 @@ from mailha.site.addresses.addresses import (
     new_additional,
 )
 from mailha.site.inventory import survey
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.site.patch import Patch
 from mailha.steps import cluster, transitions, units
 from mailha.steps.configuration import files_with_address

@@ -26,7 +26,7 @@ from mailha.site.directories import originals
 from mailha.site.inventory import messages
 from mailha.site.inventory.places import is_within
 from mailha.site.inventory.units import open_files, processes
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import cluster, configuration, proofs, retiring, transitions, units
 from mailha.steps.step import Step
 from mailha.tasks import unfinished

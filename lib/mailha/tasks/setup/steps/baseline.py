@@ -15,7 +15,7 @@ from mailha.products import programs
 from mailha.site import observation
 from mailha.site.docker import engine
 from mailha.site.inventory import messages
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import configuration, docker, watch_timer
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup.steps import continuity, program_settings

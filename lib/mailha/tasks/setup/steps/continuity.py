@@ -19,7 +19,7 @@ from mailha.products.catalog import PRODUCTS
 from mailha.services import records
 from mailha.services.contents import Contents, SiteUnit
 from mailha.site import observation
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import cluster, units
 from mailha.steps.step import Step
 

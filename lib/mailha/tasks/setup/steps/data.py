@@ -23,7 +23,7 @@ from mailha.products.product import Volume
 from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
 from mailha.site.directories import disk_parents
 from mailha.site.inventory import source_mounts
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.steps import drbd, proofs
 from mailha.steps.state import MOVED
 

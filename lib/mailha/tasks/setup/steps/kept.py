@@ -19,7 +19,7 @@ from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.site.addresses import boot_addresses, senders
 from mailha.site.docker import engine
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import docker, units
 from mailha.steps.address_unit import (
     ABSENT,

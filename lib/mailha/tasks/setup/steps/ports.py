@@ -13,7 +13,7 @@ from mailha.pair.calls import remote
 from mailha.pair.paths import MARKER
 from mailha.services import contents
 from mailha.site.addresses import closed_ports
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import private_ports
 from mailha.steps.state import Uncommitted
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from mailha.common import errors
 from mailha.site.directories import disk_parents
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import skeleton
 from mailha.steps.step import Step
 

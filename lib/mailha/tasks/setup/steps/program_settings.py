@@ -21,7 +21,7 @@ from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.site.addresses import senders
 from mailha.site.inventory import missing_settings
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import corosync, units
 from mailha.steps.configuration import SCAN_TIMEOUT
 from mailha.steps.state import Uncommitted

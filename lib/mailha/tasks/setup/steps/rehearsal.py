@@ -30,7 +30,7 @@ from mailha.site import observation, render
 from mailha.site.docker import engine
 from mailha.site.inventory import messages
 from mailha.site.inventory.units import ports_of
-from mailha.site.model import Pair, Site
+from mailha.site.model.model import Pair, Site
 from mailha.steps import docker, units, users
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup import unit_failures

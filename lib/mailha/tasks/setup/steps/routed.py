@@ -18,7 +18,7 @@ from mailha.products.product import Primitive
 from mailha.site import observation, routed
 from mailha.site.address_agent import MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.addresses.address_move import AddressMove, MoveRequest, output_file
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.status import routed as arrival
 from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step

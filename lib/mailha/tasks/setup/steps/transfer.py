@@ -15,7 +15,7 @@ from mailha.services.contents import JOBS, MTA
 from mailha.site.directories import originals
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_storage
-from mailha.site.model import Pair
+from mailha.site.model.model import Pair
 from mailha.steps import corosync, drbd, homes, proofs, units
 from mailha.steps.state import COMMITTED, MOVED, Uncommitted
 from mailha.steps.step import Step

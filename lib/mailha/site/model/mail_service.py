@@ -13,7 +13,7 @@ from mailha.products.catalog import mail_servers, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services.clients import CLIENTS_AGENT
 from mailha.site.addresses.addresses import ip_of, is_address, is_probed
-from mailha.site.model import is_mta
+from mailha.site.model.model import is_mta
 
 
 class MailService(NamedTuple):
