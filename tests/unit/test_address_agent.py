@@ -18,8 +18,8 @@ from mailha.pair.cluster import Cluster
 from mailha.products.product import Primitive
 from mailha.prove import agent_traits
 from mailha.site.addresses.address_move import AddressMove, output_file
+from mailha.site.agents.address_agent import AGENT
 from mailha.site.backup import layout
-from mailha.site.address_agent import AGENT
 from mailha.site.patch import Patch
 
 COMMAND, UNIT = "/usr/local/sbin/move", "mailha-address@route.service"

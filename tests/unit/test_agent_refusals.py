@@ -12,7 +12,7 @@ from mailha.common import errors
 from mailha.products.dovecot import agent as dovecot
 from mailha.products.postfix import agent as postfix
 from mailha.services import contents, data, release
-from mailha.site import mounts_agent
+from mailha.site.agents import mounts_agent
 from mailha.sync import agent as sync
 
 

@@ -8,7 +8,7 @@ from test_restore import fill, tree
 
 from mailha.agent.declaration import Call
 from mailha.services.contents import Contents
-from mailha.site import services_agent
+from mailha.site.agents import services_agent
 from mailha.site.docker import service
 
 LOCK = "anna/dovecot-uidlist.lock"

@@ -20,7 +20,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.services import contents, records
-from mailha.site import unit_guards
+from mailha.site.agents import unit_guards
 from mailha.site.inventory import inventory, packages, places, survey, units
 from mailha.site.inventory.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.inventory.units import InventoryUnit

@@ -13,7 +13,7 @@ from fake_mounts import FakeMounts
 from mailha.agent import run
 from mailha.node.commands import ChildResult
 from mailha.services import contents, data
-from mailha.site import mounts_agent
+from mailha.site.agents import mounts_agent
 
 DIRECTORIES = ("/var/vmail", "/var/mail", "/var/spool/mail", "/home")
 

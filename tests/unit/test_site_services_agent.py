@@ -13,7 +13,7 @@ from mailha.agent import run
 from mailha.node.commands import ChildResult
 from mailha.services import contents, updating
 from mailha.services.contents import MAILSERVER, MTA, SERVICES, Contents, SiteUnit
-from mailha.site import services_agent
+from mailha.site.agents import services_agent
 
 WEB, REDIS = UNITS = {"web.service": 80, "redis.service": 6379}
 

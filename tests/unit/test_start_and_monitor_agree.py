@@ -27,7 +27,7 @@ from mailha.common import errors
 from mailha.products.postfix import agent as postfix_agent
 from mailha.services import release
 from mailha.services.contents import MAILSERVER
-from mailha.site import mounts_agent
+from mailha.site.agents import mounts_agent
 
 pytestmark = pytest.mark.all
 

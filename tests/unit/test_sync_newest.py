@@ -28,7 +28,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.commands import ChildResult, ChildTimedOut
 from mailha.services import contents
-from mailha.site import mounts_agent
+from mailha.site.agents import mounts_agent
 from mailha.sync import (
     catching_up,
     freshness,

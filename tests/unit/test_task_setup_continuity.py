@@ -11,7 +11,7 @@ from test_task_setup_running import set_up
 from mailha.check.site import SiteFacts
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES, SiteUnit
-from mailha.site import unstarted
+from mailha.site.agents import unstarted
 from mailha.tasks.setup import move
 
 UNIT = "rules.service"

@@ -17,7 +17,7 @@ from mailha.findings.readiness import readiness
 from mailha.pair.keys import public_key
 from mailha.products import programs
 from mailha.services import contents, guards
-from mailha.site import unit_guards
+from mailha.site.agents import unit_guards
 from mailha.site.records import watch_settings
 from mailha.steps import users
 from mailha.tasks.setup import repair

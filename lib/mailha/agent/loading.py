@@ -24,12 +24,13 @@ TYPE_CHECKING = False       # importing typing would double the cost of meta-dat
 if TYPE_CHECKING:
     from typing import Any, Callable
 
-AGENT_MODULES = {"address-command": "mailha.site.address_agent",
+AGENT_MODULES = {"address-command": "mailha.site.agents.address_agent",
                  "clients": "mailha.services.clients.agent",
                  "config-sync": "mailha.sync.agent",
                  "cyrus-storage": "mailha.products.cyrus.storage_agent",
-                 "fencing-guard": "mailha.cluster.guard", "site-mounts": "mailha.site.mounts_agent",
-                 "site-services": "mailha.site.services_agent"}
+                 "fencing-guard": "mailha.cluster.guard",
+                 "site-mounts": "mailha.site.agents.mounts_agent",
+                 "site-services": "mailha.site.agents.services_agent"}
 """The modules of the agents that do not belong to a product. A product's agent is in the `agent`
 module of its package, and a fence agent is in mailha.fencing. Each module defines AGENT."""
 

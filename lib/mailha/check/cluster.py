@@ -19,9 +19,9 @@ from mailha.cluster.quorum import QuorumVotes
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
+from mailha.site.agents.monitor_pause import MonitorPause
 from mailha.site.model import mail_service
 from mailha.site.model.mail_service import MailService
-from mailha.site.monitor_pause import MonitorPause
 from mailha.site.records.replacement import Replacement
 from mailha.site.routed import RoutedAddress
 

@@ -16,7 +16,7 @@ from mailha.cluster.cib import Cib, Resource, all_resources, boolean, find, pair
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster
-from mailha.site.monitor_pause import HELD_REMEDY, MonitorPause
+from mailha.site.agents.monitor_pause import HELD_REMEDY, MonitorPause
 
 MODE = "maintenance-mode"
 """The property that makes all resources unmanaged."""

@@ -18,7 +18,7 @@ from mailha.pair.node import local
 from mailha.products import programs
 from mailha.products.programs import Loss
 from mailha.services.contents import Contents
-from mailha.site import unstarted
+from mailha.site.agents import unstarted
 from mailha.site.directories import disk_parents
 from mailha.site.inventory import missing_settings
 

@@ -34,7 +34,7 @@ from mailha.products.catalog import mail_servers
 from mailha.services import managers
 from mailha.services.contents import FILE as SITE_FILE
 from mailha.services.contents import ISOLATED, RESTORED, UNREPAIRED
-from mailha.site import monitor_pause
+from mailha.site.agents import monitor_pause
 from mailha.site.records import spare
 from mailha.site.records.replacement import unfinished_replacement
 from mailha.site.routed import read as read_routed

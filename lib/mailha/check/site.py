@@ -32,7 +32,7 @@ from mailha.products.dovecot.product import PRODUCT as DOVECOT
 from mailha.products.kopano.product import PRODUCT as KOPANO
 from mailha.services import contents, records
 from mailha.services.contents import SERVICES, Contents
-from mailha.site import unit_guards
+from mailha.site.agents import unit_guards
 from mailha.site.directories import originals
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_limits, messages, missing_settings, survey, units

@@ -26,7 +26,7 @@ DELETED = "//deleted"
 """The suffix that the kernel appends to a removed path."""
 
 BARRIER = "mailha-barrier"
-"""The source of the tmpfs below each directory of the site; see mailha.site.barriers."""
+"""The source of the tmpfs below each directory of the site; see mailha.site.agents.barriers."""
 
 
 class MountTableDamaged(errors.Failed):

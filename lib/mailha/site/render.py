@@ -9,7 +9,8 @@ from __future__ import annotations
 from mailha.products.product import Primitive, Volume, operations
 from mailha.services.clients import CLIENTS_AGENT, HOLD, WAKE
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
-from mailha.site import mounts_agent, render_fencing, services_agent
+from mailha.site import render_fencing
+from mailha.site.agents import mounts_agent, services_agent
 from mailha.site.docker import engine
 from mailha.site.model.model import ALERT, ALERT_PROGRAM, PING, SYNC, Site
 from mailha.site.patch import Patch

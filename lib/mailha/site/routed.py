@@ -17,9 +17,9 @@ from mailha.cluster import pacemaker
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.pacemaker import Status
 from mailha.node.machine import Machine
-from mailha.site.address_agent import MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.addresses import address_move
 from mailha.site.addresses.address_move import QUERY_TIMEOUT, AddressMove
+from mailha.site.agents.address_agent import MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.observation import CONNECT_TIMEOUT
 
 TEST_PORTS = (143, 993, 25)

@@ -17,7 +17,7 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node, NodeUnreachable, local
 from mailha.services import contents, guards
 from mailha.services.contents import Contents
-from mailha.site import unit_guards
+from mailha.site.agents import unit_guards
 from mailha.site.docker import engine
 from mailha.site.model.model import Pair
 from mailha.steps.state import PAUSED, STOPPED, Uncommitted

@@ -15,7 +15,7 @@ from mailha.pair.node import Node
 from mailha.products.catalog import in_cluster
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.services.contents import MAILSERVER, MTA, PARTS, Contents
-from mailha.site import unstarted
+from mailha.site.agents import unstarted
 from mailha.site.inventory import survey
 from mailha.site.inventory.inventory import is_named
 from mailha.site.inventory.survey import SiteSurvey

@@ -26,7 +26,7 @@ from mailha.node.files import lock_holder
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
-from mailha.site import monitor_pause
+from mailha.site.agents import monitor_pause
 from mailha.steps import progress, runner
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step

@@ -12,8 +12,8 @@ from fake_pair.registry import failure, on, program, remote, run_unchanged
 
 from mailha.agent.declaration import Call
 from mailha.node.sockets import ConnectionFailed
-from mailha.site import address_agent
 from mailha.site.addresses.address_move import AGENT, AddressMove
+from mailha.site.agents import address_agent
 from mailha.tasks.setup import routed_questions
 
 COMMAND, RESOURCE = "/usr/local/sbin/move-address", "dovecot_route"

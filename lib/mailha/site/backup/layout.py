@@ -23,8 +23,8 @@ from mailha.products.dumps import DUMPS, client_command, kind_of, sqlite
 from mailha.services import contents
 from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
-from mailha.site import unit_guards
 from mailha.site.addresses import addresses
+from mailha.site.agents import unit_guards
 from mailha.site.inventory.places import is_within, topmost
 from mailha.site.model import mail_service
 from mailha.site.model.model import STORAGE, SYNC

@@ -31,11 +31,11 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, guards, records
 from mailha.site.addresses import closed_ports
 from mailha.site.addresses.addresses import ip_of, is_address
+from mailha.site.agents.mounts_agent import REMOUNT
 from mailha.site.docker import engine
 from mailha.site.hardware import disks
 from mailha.site.model import model
 from mailha.site.model.model import PING, Pair
-from mailha.site.mounts_agent import REMOUNT
 from mailha.steps import cluster, docker, units, watchdog
 from mailha.steps.address_unit import ADDRESS_FUNCTIONS
 from mailha.steps.retiring import DisableUnits

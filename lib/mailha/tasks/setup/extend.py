@@ -15,7 +15,8 @@ from typing import Sequence
 from mailha.products import programs
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
-from mailha.site import render, unstarted
+from mailha.site import render
+from mailha.site.agents import unstarted
 from mailha.site.inventory import survey
 from mailha.site.inventory.places import SYSTEM_DIRECTORIES
 from mailha.site.patch import Patch

@@ -16,8 +16,8 @@ from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.products.product import Primitive, operations
 from mailha.site import routed
-from mailha.site.address_agent import AGENT, MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.addresses import address_move
+from mailha.site.agents.address_agent import AGENT, MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.inventory.places import is_within
 from mailha.site.model.model import Pair, Site
 from mailha.steps import corosync

@@ -13,7 +13,7 @@ from mailha.pair.copying import COPY_TIMEOUT, rsync
 from mailha.pair.node import TIMEOUT, shell
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.services.contents import Contents
-from mailha.site import barriers, mounts_agent
+from mailha.site.agents import barriers, mounts_agent
 from mailha.site.model.model import Pair
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import adoption, data

@@ -34,8 +34,8 @@ from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents,
 from mailha.services.grace_period import FaultTimer
 from mailha.services.partial import Shortfall
 from mailha.services.service import SYSTEMD, Group, Service
-from mailha.site import mounts_agent, unit_guards
 from mailha.site.addresses import closed_ports
+from mailha.site.agents import mounts_agent, unit_guards
 from mailha.site.docker import engine
 from mailha.site.docker import health as containers
 from mailha.site.docker import service as docker

@@ -22,8 +22,8 @@ from mailha.node.machine import Machine
 from mailha.services import flush_request
 from mailha.services.health import DOWN, READY
 from mailha.services.updating import ANNOUNCEMENT
-from mailha.site import service_states
-from mailha.site.service_states import CONTAINER, TIMEOUT
+from mailha.site.agents import service_states
+from mailha.site.agents.service_states import CONTAINER, TIMEOUT
 
 COMMAND = "run"
 """The value of pacemaker.TASK during a pause."""

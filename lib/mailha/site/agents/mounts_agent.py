@@ -25,7 +25,7 @@ from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable, is_at_or_below
 from mailha.services import contents, updating
 from mailha.services.data import NotMounted
-from mailha.site import barriers
+from mailha.site.agents import barriers
 from mailha.sync import freshness
 
 DIRECTORY = "/run/mailha/site-mounts"
