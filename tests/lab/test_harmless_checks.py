@@ -45,8 +45,8 @@ postconf postscreen_cache_map= postscreen_greet_action=enforce
 """
 LOOK = f"""
 from mailha.node.machine import Machine
-from mailha.site import reach, routed
 from mailha.site.model.mail_service import MailService
+from mailha.site.observe import reach, routed
 
 routed.TEST_PORTS, MailService.addresses = {PORTS}, ["{ADDRESS}", "{ADDRESS6}"]
 for _ in range(10):

@@ -10,8 +10,8 @@ from fake_pair import serving_pair
 
 from mailha.check.ports import PortFacts
 from mailha.node.sockets import TcpListener
-from mailha.site import observation, reach
 from mailha.site.addresses import closed_ports
+from mailha.site.observe import observation, reach
 
 
 @pytest.fixture

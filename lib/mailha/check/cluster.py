@@ -22,8 +22,8 @@ from mailha.products.catalog import mail_servers
 from mailha.site.agents.monitor_pause import MonitorPause
 from mailha.site.model import mail_service
 from mailha.site.model.mail_service import MailService
+from mailha.site.observe.routed import RoutedAddress
 from mailha.site.records.replacement import Replacement
-from mailha.site.routed import RoutedAddress
 
 LINK_STATUS_COMMAND = ("/usr/sbin/corosync-cfgtool", "-s")
 _LINK_STATES = {"localhost", "connected", "disconnected"}

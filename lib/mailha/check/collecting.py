@@ -35,11 +35,11 @@ from mailha.products.product import ManagedResource, Product
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
 from mailha.services.release import read as read_last_run
-from mailha.site import reach
 from mailha.site.addresses import address_files, boot_addresses
 from mailha.site.inventory.packages import PackageReader
 from mailha.site.model import mail_service
 from mailha.site.model.model import backing_disks, has_site
+from mailha.site.observe import reach
 from mailha.sync.account_files import read_lines
 from mailha.sync.cluster import addresses as floating_addresses
 

@@ -25,7 +25,7 @@ from mailha.node import documents
 from mailha.node.space import Space
 from mailha.products.catalog import of_resource
 from mailha.site.addresses.addresses import is_address
-from mailha.site.reach import Reach
+from mailha.site.observe.reach import Reach
 from mailha.sync.outdated import Outdated
 from mailha.products.product import MailboxState
 
@@ -144,7 +144,8 @@ class Facts:
     clients: see mailha.check.clients.
     temporary_rules: see mailha.check.firewalld.
     selinux: see mailha.check.selinux.
-    reach, banned: see mailha.site.reach; the nodes' addresses that fail2ban has banned here.
+    reach, banned: see mailha.site.observe.reach; the nodes' addresses that fail2ban has banned
+        here.
     sync, outdated: see mailha.check.config_sync.
     fence_secrets: for each fencing device, why Pacemaker cannot load its secrets here.
     orphans: see mailha.check.orphans.

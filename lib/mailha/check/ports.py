@@ -21,10 +21,10 @@ from mailha.node.machine import Machine
 from mailha.products.bluemind.firewall import internal_ports
 from mailha.products.postfix.listeners import SMTP_PORT
 from mailha.services.contents import Contents
-from mailha.site import observation
 from mailha.site.addresses import closed_ports
 from mailha.site.docker import engine
 from mailha.site.inventory import units
+from mailha.site.observe import observation
 
 _NFT = ("/usr/sbin/nft", "/sbin/nft")
 

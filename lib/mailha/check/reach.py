@@ -12,8 +12,8 @@ from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.node.sockets import canonical, describe
 from mailha.products.postfix.listeners import SMTP_PORT
-from mailha.site.reach import FILE, PortPath
-from mailha.site.routed import CONFIRMED
+from mailha.site.observe.reach import FILE, PortPath
+from mailha.site.observe.routed import CONFIRMED
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:

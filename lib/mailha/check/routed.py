@@ -11,7 +11,7 @@ from mailha.cluster.cib import all_resources
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.site.addresses.address_move import output_file, unit
-from mailha.site.routed import RoutedAddress
+from mailha.site.observe.routed import RoutedAddress
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:

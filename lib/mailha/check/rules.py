@@ -76,7 +76,7 @@ from mailha.findings.finding import Finding
 from mailha.flow import result
 from mailha.node.machine import Machine
 from mailha.products.postfix.block_lists import find_lists_rejecting_all
-from mailha.site.reach import banned_nodes
+from mailha.site.observe.reach import banned_nodes
 from mailha.site.records.watch_settings import LINK as TIMER_LINK
 from mailha.sync.cluster import addresses as floating_addresses
 

@@ -35,9 +35,9 @@ from mailha.services import managers
 from mailha.services.contents import FILE as SITE_FILE
 from mailha.services.contents import ISOLATED, RESTORED, UNREPAIRED
 from mailha.site.agents import monitor_pause
+from mailha.site.observe.routed import read as read_routed
 from mailha.site.records import spare
 from mailha.site.records.replacement import unfinished_replacement
-from mailha.site.routed import read as read_routed
 from mailha.sync import link, peers, ssh
 
 PACEMAKER, COROSYNC = "pacemaker.service", "corosync.service"

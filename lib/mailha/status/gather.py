@@ -21,8 +21,8 @@ from mailha.flow.result import OK
 from mailha.flow.result import read as read_probe
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import reach
 from mailha.site.model.mail_service import MailService
+from mailha.site.observe import reach
 from mailha.site.records import history, schedule, spare
 from mailha.site.records.watch_settings import WatchSettings
 from mailha.status import (backups, comparison, failovers, hardware, parts, served, spares, timers,

@@ -8,8 +8,8 @@ import contextlib
 from mailha.cluster import cib, pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site import routed
-from mailha.site.routed import RoutedAddress
+from mailha.site.observe import routed
+from mailha.site.observe.routed import RoutedAddress
 from mailha.sync import ssh
 
 TIMEOUT = 30.0

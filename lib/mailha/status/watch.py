@@ -28,8 +28,8 @@ from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.flow import result
 from mailha.node.machine import Machine
-from mailha.site import reach, routed
 from mailha.site.agents import monitor_pause
+from mailha.site.observe import reach, routed
 from mailha.site.records import history, watch_settings
 from mailha.site.records.watch_settings import WatchSettings
 from mailha.status import (comparison, gather, late_disks, parts, prometheus, remote, text, timers,

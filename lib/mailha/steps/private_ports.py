@@ -15,11 +15,11 @@ from mailha.pair.node import CommandFailed, Node
 from mailha.pair.software import install_hint
 from mailha.products.bluemind.firewall import internal_ports
 from mailha.services import contents
-from mailha.site import observation
 from mailha.site.addresses import closed_ports
 from mailha.site.addresses.closed_ports import EVERY_INTERFACE, EVERY_PORT, FILE
 from mailha.site.docker import engine
 from mailha.site.model.model import Pair
+from mailha.site.observe import observation
 from mailha.steps import drbd, packages
 from mailha.steps.step import Step
 

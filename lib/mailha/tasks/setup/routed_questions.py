@@ -15,11 +15,11 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.products.product import Primitive, operations
-from mailha.site import routed
 from mailha.site.addresses import address_move
 from mailha.site.agents.address_agent import AGENT, MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.inventory.places import is_within
 from mailha.site.model.model import Pair, Site
+from mailha.site.observe import routed
 from mailha.steps import corosync
 from mailha.steps.corosync import CommonNetwork
 

@@ -12,10 +12,10 @@ from mailha.common import errors
 from mailha.flow import delivery
 from mailha.pair.node import Node
 from mailha.products import programs
-from mailha.site import observation
 from mailha.site.docker import engine
 from mailha.site.inventory import messages
 from mailha.site.model.model import Pair
+from mailha.site.observe import observation
 from mailha.steps import configuration, docker, watch_timer
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup.steps import continuity, program_settings

@@ -18,8 +18,8 @@ from mailha.pair.waiting import wait_until
 from mailha.products.catalog import PRODUCTS
 from mailha.services import records
 from mailha.services.contents import Contents, SiteUnit
-from mailha.site import observation
 from mailha.site.model.model import Pair
+from mailha.site.observe import observation
 from mailha.steps import cluster, units
 from mailha.steps.step import Step
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 from mailha.common import errors
 from mailha.pair.node import CommandFailed, Node
 from mailha.services.contents import Contents
-from mailha.site import observation
 from mailha.site.docker import engine
 from mailha.site.model.model import Pair
+from mailha.site.observe import observation
 from mailha.steps.private_ports import MACHINE_PORTS, require_nft
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup.steps.baseline import RehearsalResults

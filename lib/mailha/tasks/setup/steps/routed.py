@@ -15,10 +15,10 @@ from mailha.pair.node import TIMEOUT, Node, NodeUnreachable
 from mailha.pair.paths import DIRECTORY
 from mailha.pair.waiting import wait_until
 from mailha.products.product import Primitive
-from mailha.site import observation, routed
 from mailha.site.addresses.address_move import AddressMove, MoveRequest, output_file
 from mailha.site.agents.address_agent import MOVE_TIMEOUT, OUTSIDE_TEST
 from mailha.site.model.model import Pair
+from mailha.site.observe import observation, routed
 from mailha.status import routed as arrival
 from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step

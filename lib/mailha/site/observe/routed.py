@@ -20,7 +20,7 @@ from mailha.node.machine import Machine
 from mailha.site.addresses import address_move
 from mailha.site.addresses.address_move import QUERY_TIMEOUT, AddressMove
 from mailha.site.agents.address_agent import MOVE_TIMEOUT, OUTSIDE_TEST
-from mailha.site.observation import CONNECT_TIMEOUT
+from mailha.site.observe.observation import CONNECT_TIMEOUT
 
 TEST_PORTS = (143, 993, 25)
 """One open port proves the route. SMTP is last, because many providers block it for clients."""

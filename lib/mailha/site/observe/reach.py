@@ -17,13 +17,13 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import canonical, describe, listens
 from mailha.products.programs import TRUSTED_TABLE
 from mailha.services import contents
-from mailha.site import observation, routed
 from mailha.site.addresses import address_move, closed_ports
 from mailha.site.addresses.address_move import QUERY_TIMEOUT
 from mailha.site.agents.address_agent import OUTSIDE_TEST
 from mailha.site.model.mail_service import MailService
+from mailha.site.observe import observation, routed
+from mailha.site.observe.routed import CONFIRMED
 from mailha.site.records.watch_settings import STATE_DIRECTORY
-from mailha.site.routed import CONFIRMED
 
 FILE = f"{STATE_DIRECTORY}/ports.json"
 
