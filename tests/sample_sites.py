@@ -14,11 +14,11 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
-from mailha.site import render
 from mailha.site.addresses import addresses
 from mailha.site.hardware.devices import BMC_PASSWORD, FencingDevice
 from mailha.site.inventory import survey
 from mailha.site.model.model import Site
+from mailha.site.render import render
 
 GENERAL = "mail"
 """The group of a mail server for which mailha has no agent."""

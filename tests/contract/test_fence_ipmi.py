@@ -22,9 +22,9 @@ import runbooks
 import sample_sites
 
 from mailha.pair.cluster import MODIFY
-from mailha.site import render_fencing
 from mailha.site.hardware.devices import BMC_PASSWORD
-from mailha.site.patch import Patch
+from mailha.site.render import render_fencing
+from mailha.site.render.patch import Patch
 from mailha.steps.bmc import probe
 
 AGENT = "/usr/sbin/fence_ipmi"

@@ -19,7 +19,7 @@ from test_setup_configuration import on_file, patched
 import runbooks
 import sample_sites
 from mailha.cluster import cib, stonith, watchdog
-from mailha.site import render
+from mailha.site.render import render
 
 pytestmark = [pytest.mark.weekly, pytest.mark.each_debian]
 

@@ -23,11 +23,11 @@ from mailha.cluster.constraints import started_after
 from mailha.pair.cluster import MODIFY
 from mailha.services.clients import WAKE
 from mailha.services.contents import Contents
-from mailha.site import render
 from mailha.site.addresses import addresses
 from mailha.site.backup import layout
 from mailha.site.model import mail_service, model
-from mailha.site.patch import SCHEMAS, Patch, validate
+from mailha.site.render import render
+from mailha.site.render.patch import SCHEMAS, Patch, validate
 from mailha.steps import drbd, link_check
 from mailha.steps.corosync import CommonNetwork, NetworkCard
 from test_examples import (OF_OLD, load, machine_with_examples, ready, require_clients_in_order,
@@ -88,7 +88,7 @@ def read_back(cib, listed):
 @pytest.mark.parametrize("server", sample_sites.SERVERS)
 def test_configuration_is_valid_and_starts_in_order(machine, monkeypatch, server, mirror):
     site, cib = sample_sites.site(server, mirror), loaded(machine, server, mirror)
-    monkeypatch.setattr("mailha.site.patch.SCHEMAS", machine.path(SCHEMAS))
+    monkeypatch.setattr("mailha.site.render.patch.SCHEMAS", machine.path(SCHEMAS))
     validate(cib)
     assert read_back(cib, site.contents) == replace(site, active="")
     plan = clusterplan.plan(machine, ready(cib))

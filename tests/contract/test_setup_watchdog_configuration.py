@@ -12,7 +12,7 @@ import pytest
 import clusterplan
 import sample_sites
 from mailha.cluster import cib
-from mailha.site import render, render_fencing
+from mailha.site.render import render, render_fencing
 from mailha.tasks.setup.steps import sbd
 from test_examples import OF_OLD
 from test_setup_configuration import loaded, machine, on_file, patched  # noqa: F401 (a fixture)

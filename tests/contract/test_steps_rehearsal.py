@@ -7,7 +7,7 @@ import pytest
 
 from mailha.common import errors
 from mailha.services import contents
-from mailha.site import render
+from mailha.site.render import render
 from mailha.steps import state, volumes
 from mailha.tasks.setup import move
 from mailha.tasks.setup.steps import accepted_mail, baseline, rehearsal, transfer

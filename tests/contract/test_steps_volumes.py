@@ -10,8 +10,8 @@ from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.questions import Questions
 from mailha.services.contents import Contents
-from mailha.site import render
 from mailha.site.hardware.disks import drbd_volume
+from mailha.site.render import render
 from mailha.steps import corosync, disk, drbd, volumes
 from mailha.steps.state import MOVED
 from mailha.tasks.setup import move

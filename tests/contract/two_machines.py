@@ -25,10 +25,10 @@ from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY, KEY
 from mailha.products.product import Volume
 from mailha.services import contents
-from mailha.site import render
 from mailha.site.addresses import addresses
 from mailha.site.inventory import survey
 from mailha.site.model.model import Pair, Site
+from mailha.site.render import render
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from twonode import image, linux, pair
 from twonode.bare import BareSandbox

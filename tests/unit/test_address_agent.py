@@ -20,7 +20,7 @@ from mailha.prove import agent_traits
 from mailha.site.addresses.address_move import AddressMove, output_file
 from mailha.site.agents.address_agent import AGENT
 from mailha.site.backup import layout
-from mailha.site.patch import Patch
+from mailha.site.render.patch import Patch
 
 COMMAND, UNIT = "/usr/local/sbin/move", "mailha-address@route.service"
 ENVIRONMENT = {

@@ -20,9 +20,9 @@ from mailha.common import errors
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents, SiteUnit
-from mailha.site import render
 from mailha.site.backup import layout
 from mailha.site.records import history
+from mailha.site.render import render
 from mailha.status.gather import View
 from mailha.tasks import roles
 from mailha.tasks import saving as operation

@@ -9,7 +9,7 @@ from fake_machine import FakeMachine
 
 from mailha.services.clients import CLIENTS_AGENT, waking
 from mailha.services.clients.connections import ClientConnection
-from mailha.site import render
+from mailha.site.render import render
 
 ADDRESS = "192.0.2.25"
 

@@ -71,7 +71,7 @@ def test_fence_agent_does_not_advise_a_package_that_its_venv_cannot_see(
 @pytest.mark.parametrize(
     "code, names",
     [
-        ("from mailha.site.patch import Patch; Patch(old=False)", "lxml"),
+        ("from mailha.site.render.patch import Patch; Patch(old=False)", "lxml"),
         ("from mailha.why import bmc; bmc._import_pyghmi('ipmi')", "pyghmi"),
         (DNS_WITHOUT_LIBRARIES, "dnspython pyspf"),
     ],

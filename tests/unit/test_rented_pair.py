@@ -21,7 +21,7 @@ from mailha.console.questions import Questions
 from mailha.products.product import Primitive
 from mailha.site.addresses import address_move
 from mailha.site.model import model
-from mailha.site.patch import Patch
+from mailha.site.render.patch import Patch
 from mailha.steps.corosync import CommonNetwork
 from mailha.tasks.setup import routed_questions
 from mailha.tasks.setup.steps.routed import SENT_AWAY

@@ -16,10 +16,10 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.files import Files
 from mailha.services.contents import Contents
-from mailha.site import render
 from mailha.site.addresses import address_files
 from mailha.site.hardware.devices import FencingDevice
 from mailha.site.model.model import Pair
+from mailha.site.render import render
 from mailha.steps import fencing_changes, runner
 from mailha.tasks.setup import dissolve
 from mailha.tasks.setup.steps.single import SingleMachine

@@ -24,8 +24,8 @@ from mailha.fencing.ipmi import WRONG_PROOF, IpmiLogin
 from mailha.node.machine import Machine
 from mailha.pair.keys import create_key
 from mailha.pair.node import NO_SUCH_PROGRAM, Node, ProgramResult
-from mailha.site import render
 from mailha.site.hardware import devices
+from mailha.site.render import render
 from mailha.steps import bmc, fencing, units
 from mailha.tasks.setup.fencing_questions import FencingQuestions
 from mailha.tasks.setup.new_pair import NewPairSetup

@@ -14,8 +14,8 @@ import sample_sites
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
-from mailha.site import render
 from mailha.site.model.model import Pair
+from mailha.site.render import render
 from mailha.tasks.setup import comparison, next_steps
 from mailha.tasks.setup.change_questions import ChangeQuestions
 

@@ -22,9 +22,9 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.services.contents import Contents
-from mailha.site import render_fencing
 from mailha.site.model import model
 from mailha.site.model.model import Pair
+from mailha.site.render import render_fencing
 from mailha.steps import corosync
 from mailha.steps.step import Step
 from mailha.steps.watchdog import MODULES, TRIAL, trial_error

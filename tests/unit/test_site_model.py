@@ -15,8 +15,8 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site import render
 from mailha.site.model import model
+from mailha.site.render import render
 
 BARE = {"database": None, "needs_database": False, "mta": None, "gateway": "", "recipient": ""}
 

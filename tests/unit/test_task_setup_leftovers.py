@@ -12,8 +12,8 @@ from test_task_setup_running import with_new_services
 
 from mailha.common import errors
 from mailha.pair.paths import BACKUP_SUFFIX, MARKER
-from mailha.site import render
 from mailha.site.addresses import closed_ports
+from mailha.site.render import render
 from mailha.steps import cluster, corosync, disk, drbd, runner, watchdog
 from mailha.tasks.setup import undo
 from mailha.tasks.setup.steps import single, vote

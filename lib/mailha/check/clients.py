@@ -26,8 +26,8 @@ from mailha.services.clients import CLIENTS_AGENT, WAKE, waking
 from mailha.services.clients.connections import ClientConnection
 from mailha.services.contents import JOBS, SERVICES_AGENT
 from mailha.site.model.model import has_site
-from mailha.site.patch import order_name
-from mailha.site.render import client_resources
+from mailha.site.render.patch import order_name
+from mailha.site.render.render import client_resources
 
 _TESTED_PORTS = (993, 143, 443, 25)
 

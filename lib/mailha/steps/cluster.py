@@ -21,10 +21,10 @@ from mailha.pair.paths import DIRECTORY
 from mailha.pair.software import install_hint
 from mailha.pair.waiting import wait_until
 from mailha.prove import scheduler
-from mailha.site import render
 from mailha.site.inventory import missing_settings
 from mailha.site.model.model import Pair, Site
-from mailha.site.patch import Patch, validate
+from mailha.site.render import render
+from mailha.site.render.patch import Patch, validate
 from mailha.steps import drbd, transitions
 from mailha.steps.placement import MailPlacement, is_running_on
 from mailha.steps.state import COMMITTED, STOPPED

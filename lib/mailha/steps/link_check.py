@@ -13,7 +13,7 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.site.addresses.addresses import LINK_CHECK, is_address
-from mailha.site.patch import Patch
+from mailha.site.render.patch import Patch
 from mailha.steps import cluster, transitions
 from mailha.steps.step import Step
 

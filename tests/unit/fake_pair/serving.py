@@ -9,9 +9,9 @@ from fake_pair.pair import ADDRESSES, FakePair
 
 from mailha.cluster import boot, stonith
 from mailha.services import contents
-from mailha.site import render
 from mailha.site.hardware.devices import FencingDevice
 from mailha.site.records import watch_settings
+from mailha.site.render import render
 
 COROSYNC = """totem {
     version: 2

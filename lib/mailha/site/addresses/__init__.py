@@ -9,7 +9,7 @@ lost_addresses  the floating addresses on a restored machine that does not have 
 senders         the addresses from which mail leaves; dns_records looks up their PTR and SPF
 closed_ports    the ports that a node closes at all its addresses
 
-mailha.site.render writes the addresses into the cluster's configuration.
+mailha.site.render.render writes the addresses into the cluster's configuration.
 
 May import from mailha.site: docker, inventory.
 """

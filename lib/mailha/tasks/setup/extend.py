@@ -15,11 +15,11 @@ from typing import Sequence
 from mailha.products import programs
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
-from mailha.site import render
 from mailha.site.agents import unstarted
 from mailha.site.inventory import survey
 from mailha.site.inventory.places import SYSTEM_DIRECTORIES
-from mailha.site.patch import Patch
+from mailha.site.render import render
+from mailha.site.render.patch import Patch
 from mailha.steps import cluster, config_sync, corosync, local_mail, units
 from mailha.steps.named_paths import AddNamedPaths
 from mailha.steps.retiring import DisableUnits

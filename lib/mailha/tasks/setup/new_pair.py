@@ -15,9 +15,9 @@ from mailha.node.sockets import canonical
 from mailha.pair.keys import authorize_peer, public_key, remove_keys
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX
-from mailha.site import render
 from mailha.site.hardware.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model.model import Pair
+from mailha.site.render import render
 from mailha.steps import corosync, progress, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing

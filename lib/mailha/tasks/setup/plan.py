@@ -10,9 +10,9 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.prove import proof, reading, verdict
-from mailha.site import render
 from mailha.site.inventory import survey
 from mailha.site.model.model import Pair, Site
+from mailha.site.render import render
 from mailha.steps import cluster, config_sync, corosync, fencing, volumes
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.step import Step

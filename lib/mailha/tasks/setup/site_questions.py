@@ -15,7 +15,6 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
 from mailha.services import guards
 from mailha.services.contents import MAILSERVER, MTA, Contents
-from mailha.site import render
 from mailha.site.addresses.addresses import FloatingAddress
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_storage, survey
@@ -23,6 +22,7 @@ from mailha.site.inventory.inventory import Inventory
 from mailha.site.inventory.places import is_within
 from mailha.site.inventory.survey import SiteSurvey
 from mailha.site.model.model import Pair, Site
+from mailha.site.render import render
 from mailha.steps import (
     cluster,
     configuration,

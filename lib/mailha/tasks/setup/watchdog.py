@@ -23,8 +23,8 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
-from mailha.site import render_fencing
 from mailha.site.model.model import WITNESS, Pair, Site
+from mailha.site.render import render_fencing
 from mailha.steps import corosync, disk, watchdog, witness
 from mailha.steps.step import Step
 from mailha.steps.switchover import switchover_steps

@@ -22,7 +22,6 @@ from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.postfix.settings import MAIN_CF
 from mailha.services import contents
-from mailha.site import render
 from mailha.site.addresses import address_files, closed_ports
 from mailha.site.addresses.addresses import (
     FloatingAddress,
@@ -33,7 +32,8 @@ from mailha.site.addresses.addresses import (
 )
 from mailha.site.inventory import survey
 from mailha.site.model.model import Pair
-from mailha.site.patch import Patch
+from mailha.site.render import render
+from mailha.site.render.patch import Patch
 from mailha.steps import cluster, transitions, units
 from mailha.steps.configuration import files_with_address
 from mailha.steps.step import Step

@@ -21,12 +21,12 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site import render
 from mailha.site.directories import originals
 from mailha.site.inventory import messages
 from mailha.site.inventory.places import is_within
 from mailha.site.inventory.units import open_files, processes
 from mailha.site.model.model import Pair
+from mailha.site.render import render
 from mailha.steps import cluster, configuration, proofs, retiring, transitions, units
 from mailha.steps.step import Step
 from mailha.tasks import unfinished

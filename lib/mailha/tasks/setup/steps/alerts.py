@@ -14,10 +14,10 @@ from mailha.alerts import events
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import NO_SUCH_PROGRAM, Node
-from mailha.site import render
 from mailha.site.model import model
 from mailha.site.model.model import ALERT_PROGRAM, Pair, Site
-from mailha.site.patch import Patch
+from mailha.site.render import render
+from mailha.site.render.patch import Patch
 from mailha.steps import cluster
 from mailha.steps.step import Step
 

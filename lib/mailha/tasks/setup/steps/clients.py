@@ -9,11 +9,11 @@ from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.services.clients import CLIENTS_AGENT
 from mailha.services.contents import SERVICES
-from mailha.site import render
 from mailha.site.inventory import missing_settings
 from mailha.site.model import model
 from mailha.site.model.model import Pair, Site
-from mailha.site.patch import Patch, order_name
+from mailha.site.render import render
+from mailha.site.render.patch import Patch, order_name
 from mailha.steps import cluster
 from mailha.steps.step import Step
 

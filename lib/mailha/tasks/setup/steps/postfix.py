@@ -21,10 +21,10 @@ from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
 from mailha.products.postfix.sync_hooks import ALIAS_FILES
 from mailha.products.product import Volume
-from mailha.site import render
 from mailha.site.inventory import missing_settings
 from mailha.site.model.model import Pair
-from mailha.site.patch import Patch
+from mailha.site.render import render
+from mailha.site.render.patch import Patch
 from mailha.steps import cluster, local_mail, queue_mounts, transitions, units
 from mailha.steps.step import Step
 from mailha.tasks.setup.steps import program_settings, rehearsal

@@ -26,12 +26,12 @@ from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.products.product import Primitive
 from mailha.services.contents import JOBS, REHEARSAL, Contents
-from mailha.site import render
 from mailha.site.docker import engine
 from mailha.site.inventory import messages
 from mailha.site.inventory.units import ports_of
 from mailha.site.model.model import Pair, Site
 from mailha.site.observe import observation
+from mailha.site.render import render
 from mailha.steps import docker, units, users
 from mailha.steps.state import Uncommitted
 from mailha.tasks.setup import unit_failures

@@ -16,10 +16,10 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.products.catalog import mail_servers
-from mailha.site import render_fencing
 from mailha.site.model import model
 from mailha.site.model.model import Site
-from mailha.site.patch import Patch
+from mailha.site.render import render_fencing
+from mailha.site.render.patch import Patch
 from mailha.steps import cluster, corosync, disk, drbd, transitions, witness
 from mailha.steps.step import Step
 from mailha.steps.watchdog import StopCheck, holders, is_running, settings

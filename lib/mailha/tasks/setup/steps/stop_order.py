@@ -8,7 +8,7 @@ from typing import Mapping
 from mailha.check.deliveries import unsafe_orders
 from mailha.pair.cluster import Cluster
 from mailha.site.inventory import missing_settings
-from mailha.site.patch import Patch
+from mailha.site.render.patch import Patch
 from mailha.steps import cluster
 from mailha.steps.step import Step
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from mailha.products.product import Primitive, Volume, operations
 from mailha.services.clients import CLIENTS_AGENT, HOLD, WAKE
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
-from mailha.site import render_fencing
 from mailha.site.agents import mounts_agent, services_agent
 from mailha.site.docker import engine
 from mailha.site.model.model import ALERT, ALERT_PROGRAM, PING, SYNC, Site
-from mailha.site.patch import Patch
+from mailha.site.render import render_fencing
+from mailha.site.render.patch import Patch
 
 DEFAULTS = {
     "resource-stickiness": "200",

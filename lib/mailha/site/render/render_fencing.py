@@ -12,7 +12,7 @@ from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.products.product import Primitive, operations
 from mailha.site.model.model import DISK, SBD, WITNESS, Site
-from mailha.site.patch import Patch
+from mailha.site.render.patch import Patch
 
 GUARD = "ocf:mailha:fencing-guard"
 
