@@ -49,7 +49,7 @@ proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/consol
     mailha/cli/prove.py mailha/cli/why.py mailha/agent \
     mailha/cluster mailha/node mailha/prove mailha/why mailha/fencing/__init__.py \
     mailha/fencing/deadline.py mailha/fencing/failures.py mailha/fencing/secrets.py \
-    mailha/sync/__init__.py mailha/sync/peers.py mailha/sync/protocol.py mailha/sync/ssh.py \
+    mailha/peering mailha/sync/__init__.py \
     mailha/sync/outdated.py mailha/sync/deferral.py mailha/sync/places.py mailha/sync/settings.py \
     -name '*.py' | sort)
 

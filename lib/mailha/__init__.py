@@ -16,6 +16,7 @@ fence-agents-mailha, which needs mailha-common
 
 resource-agents-mailha, which needs mailha-common
     services    a group of services as one resource: start, stop, monitor, guards, records
+    peering     the restricted SSH login between paired nodes: keys, commands and replies
     sync        config-sync: the replication of configuration from the active node
     products    one package for each mail server, MTA or database; a table of the other programs
     validation  the validation library: what an agent outside mailha may import

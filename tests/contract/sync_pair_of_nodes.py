@@ -21,8 +21,9 @@ from typing import Any, Callable, Mapping
 import pytest
 
 from mailha.common import errors
-from mailha.sync import control, link, peers, replica, sending
-from mailha.sync.peers import Peer
+from mailha.peering import peers
+from mailha.peering.peers import Peer
+from mailha.sync import control, link, replica, sending
 from mailha.sync.settings import SyncSettings
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "unit"))

@@ -10,7 +10,7 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.pair import keys, ssh
 from mailha.pair.paths import KEY, KNOWN_HOSTS
-from mailha.sync.ssh import close_shared
+from mailha.peering.ssh import close_shared
 from mailha.tasks import joining
 
 

@@ -23,10 +23,11 @@ from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.pair.copying import rsync
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable
+from mailha.peering import ssh
+from mailha.peering.peers import Peer
 from mailha.status.report import StatusReport
 from mailha.steps import witness
-from mailha.sync import link, pairing, ssh
-from mailha.sync.peers import Peer
+from mailha.sync import link, pairing
 from mailha.sync.settings import SyncPlaces
 from mailha.tasks.setup.steps import vote
 from mailha.why.record import NodeRecord

@@ -10,7 +10,7 @@ from two_machines import CHECKOUT
 from mailha.pair import ssh
 from mailha.pair.copying import rsync
 from mailha.pair.node import NodeUnreachable
-from mailha.sync.ssh import close_shared
+from mailha.peering.ssh import close_shared
 from twonode import layer
 
 SHELLS = layer.Recipe("shells", ("zsh", "fish", "tcsh"))

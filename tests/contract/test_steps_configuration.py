@@ -8,9 +8,9 @@ from two_machines import ADDRESS
 
 from mailha.common import errors
 from mailha.pair import keys, node
+from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.products import programs
 from mailha.steps import config_sync, configuration, host_names, queue_mounts, users
-from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks.setup.steps import edited_files, program_settings
 from mailserver import recipe
 from twonode import layer

@@ -20,10 +20,11 @@ from mailha import __version__
 from mailha.check import config_sync
 from mailha.common import errors
 from mailha.node.commands import ChildResult
-from mailha.sync import freshness, link, peers, protocol, replica, reporting, sending, sent_mark
+from mailha.peering import peers, protocol
+from mailha.peering.peers import Peer
+from mailha.sync import freshness, link, replica, reporting, sending, sent_mark
 from mailha.sync.generation import SyncState
 from mailha.sync.manifest import Manifest
-from mailha.sync.peers import Peer
 from mailha.sync.settings import SyncSettings
 
 

@@ -27,9 +27,9 @@ from fake_pair import restore as fake_restore
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.commands import ChildResult
+from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.services import contents
 from mailha.site.records import spare
-from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks import description
 from mailha.tasks.restore import on_machine, record
 from mailha.tasks.spare import copies, plan, proof, sending, serving

@@ -22,9 +22,9 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.commands import ChildFailed, ChildResult
 from mailha.node.machine import Machine
+from mailha.peering import peers, ssh
 from mailha.site.records import watch_settings
 from mailha.site.records.watch_settings import WatchSettings
-from mailha.sync import peers, ssh
 
 ALERT = Alert("bob is off: no failover is possible", "Power bob on.\n", "warning", "alice")
 LOGIN = {"alert_user": "robot@example.net", "alert_password": "s3cret-pässwörd"}

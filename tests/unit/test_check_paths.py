@@ -20,11 +20,11 @@ from mailha.check.node import Facts, parse
 from mailha.check.site import SiteFacts
 from mailha.findings.effects import Takeover
 from mailha.findings.readiness import readiness
+from mailha.peering import peers
 from mailha.services import contents, records
 from mailha.services.contents import Contents, SiteUnit
 from mailha.site.inventory import packages
 from mailha.steps import new_paths
-from mailha.sync import peers
 from mailha.sync.settings import SyncSettings
 
 SITE = Contents(

@@ -23,11 +23,11 @@ from mailha.flow.result import MESSAGE, SMTP, Outcome, ProbeResult
 from mailha.node import documents, space
 from mailha.node.commands import Children, ChildResult, ChildTimedOut
 from mailha.pair.paths import KEY
+from mailha.peering import peers, ssh
+from mailha.peering.peers import Peer
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
 from mailha.site.records import watch_settings
-from mailha.sync import peers, ssh
-from mailha.sync.peers import Peer
 
 CRM_MON = """<r><summary><current_dc with_quorum="true"/></summary>
 <nodes><node name="alice" online="true"/><node name="bob" online="true"/></nodes>

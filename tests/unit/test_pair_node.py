@@ -21,8 +21,8 @@ from mailha.node import commands, login_text
 from mailha.node.machine import Machine
 from mailha.pair import calls, keys, ssh
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
+from mailha.peering import peers
 from mailha.site.hardware import devices
-from mailha.sync import peers
 
 
 def node_with_reply(**reply):

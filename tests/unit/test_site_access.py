@@ -13,7 +13,7 @@ from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.files import Files
 from mailha.pair import access
-from mailha.sync.peers import AUTHORIZED_KEYS
+from mailha.peering.peers import AUTHORIZED_KEYS
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIDcJ0oGxRr1vM0S0m1G3cQ2Zq5y3WmG9o5mQ0m0v7x1a"
 DIGEST = hashlib.sha256(KEY.encode()).hexdigest()

@@ -34,10 +34,10 @@ from test_task_frame import state as snapshot
 
 from mailha.console import questions
 from mailha.pair import keys
+from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
 from mailha.site.records import spare
-from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks.spare import command, copies, plan, serving
 from mailha.tasks.spare.receiving import PAIR, SERVING
 from mailha.tasks.spare.state import State

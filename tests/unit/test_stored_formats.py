@@ -23,9 +23,9 @@ from kopano_machine import unit
 from sync_node import RESOURCE, SyncNode, replicate
 from sync_node import call as sync
 
+from mailha.peering.protocol import Refused
 from mailha.sync import settings
 from mailha.sync.generation import increment_in_file
-from mailha.sync.protocol import Refused
 
 STORED = Path(__file__).parent / "data" / "stored"
 

@@ -27,19 +27,10 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.commands import ChildResult, ChildTimedOut
+from mailha.peering import peers, protocol
 from mailha.services import contents
 from mailha.site.agents import mounts_agent
-from mailha.sync import (
-    catching_up,
-    freshness,
-    generation,
-    link,
-    outdated,
-    peers,
-    protocol,
-    receiving,
-    sending,
-)
+from mailha.sync import catching_up, freshness, generation, link, outdated, receiving, sending
 from mailha.sync.kept import OVERWRITTEN
 from mailha.sync.pause import Pause
 from mailha.sync.replica import Replica

@@ -14,8 +14,9 @@ from fake_machine import FakeMachine
 from mailha.cli import sync_pair
 from mailha.common import errors
 from mailha.node import editing
-from mailha.sync import link, pairing, peers, protocol, ssh
-from mailha.sync.peers import AUTHORIZED_KEYS, KEY, KNOWN_HOSTS, PairingOffer, Peer
+from mailha.peering import peers, protocol, ssh
+from mailha.peering.peers import AUTHORIZED_KEYS, KEY, KNOWN_HOSTS, PairingOffer, Peer
+from mailha.sync import link, pairing
 
 pytestmark = pytest.mark.usefixtures("as_root")
 

@@ -14,9 +14,10 @@ from sync_node import RESOURCE, SyncNode, replicate
 import mailha
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
-from mailha.sync import peers, protocol, receiving, ssh
+from mailha.peering import peers, protocol, ssh
+from mailha.peering.protocol import Refused
+from mailha.sync import receiving
 from mailha.sync.link import SyncRequest
-from mailha.sync.protocol import Refused
 from mailha.sync.scanning import SyncEntry
 from mailha.sync.selection import Selection
 

@@ -14,13 +14,13 @@ import this_host
 from sync_node import RESOURCE, SyncNode, replicate
 
 from mailha.common import errors
+from mailha.peering.protocol import Refused
 from mailha.sync import comparing, kept, receiving
 from mailha.sync.generation import SyncState
 from mailha.sync.hooks import Hooks, run_pending
 from mailha.sync.kept import KeptCopies, KeptCopy
 from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
-from mailha.sync.protocol import Refused
 from mailha.sync.selection import Selection
 
 

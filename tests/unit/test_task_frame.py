@@ -27,9 +27,9 @@ from mailha.console import questions
 from mailha.pair.node import LOG
 from mailha.pair.paths import DIRECTORY, KEY, KNOWN_HOSTS
 from mailha.pair.ssh import task_key
+from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.site.hardware.devices import BMC_PASSWORD
 from mailha.site.records import history, properties, spare
-from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks import description, unit
 from mailha.tasks.drill import failover
 from mailha.tasks.setup import change

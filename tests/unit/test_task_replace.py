@@ -11,8 +11,8 @@ from test_task_setup import AGENTS
 from test_task_setup_watchdog import WITNESS, change
 
 from mailha.pair import keys, paths
+from mailha.peering import peers
 from mailha.steps import corosync, drbd
-from mailha.sync import peers
 
 REPLACE = "replace bob --yes"
 OLD_KEY = "the key that the old machine knows"

@@ -10,8 +10,8 @@ from fake_pair.inventory import add_service
 from fake_pair.machine import BOOT_TIME, KILLED
 
 from mailha.pair import keys, paths
+from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.site.hardware.devices import BMC_PASSWORD
-from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks.setup import move, plan
 
 DISK, ADDRESS, PASSWORD = "/dev/mapper/san0", "203.0.113.100", "password-of-the-bmc"

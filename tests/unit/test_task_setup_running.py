@@ -9,12 +9,12 @@ from fake_pair.inventory import add_service
 
 from mailha.check.site import SiteFacts
 from mailha.pair.paths import BACKUP_SUFFIX, KEY
+from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.services import contents, guards
 from mailha.site.hardware.devices import BMC_PASSWORD
 from mailha.site.records import watch_settings
 from mailha.steps import corosync
 from mailha.steps.fencing_changes import NEW_PASSWORD_SUFFIX
-from mailha.sync.peers import AUTHORIZED_KEYS
 
 
 def set_up(make, answers, on="alice"):

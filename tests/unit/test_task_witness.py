@@ -10,8 +10,8 @@ from fake_pair import FakePair, openssh, watchdog, witness
 from fake_pair.interruptions import kill
 from fake_pair.machine import KILLED
 
+from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.steps import packages
-from mailha.sync.peers import AUTHORIZED_KEYS
 from mailha.tasks.witness import plan
 
 

@@ -26,10 +26,10 @@ from mailha.findings.readiness import readiness
 from mailha.node import open_files
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
+from mailha.peering import ssh
 from mailha.services import contents, records
 from mailha.services.contents import Contents
 from mailha.site.inventory.packages import PackageDatabase
-from mailha.sync import ssh
 from mailha.sync.settings import SyncSettings
 
 POSTFIX = primitive("mta", "systemd:postfix")

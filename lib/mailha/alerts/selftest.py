@@ -20,8 +20,8 @@ from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
+from mailha.peering import peers, ssh
 from mailha.site.records import watch_settings
-from mailha.sync import peers, ssh
 
 TIMEOUT = 2 * delivery.TIMEOUT + 30
 """Timeout for the test on the other node, in seconds. It covers the login and both delivery

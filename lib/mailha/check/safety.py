@@ -30,6 +30,7 @@ from mailha.node import documents
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.pair.paths import TESTED_DEVICES
+from mailha.peering import peers, ssh
 from mailha.products.catalog import mail_servers
 from mailha.services import managers
 from mailha.services.contents import FILE as SITE_FILE
@@ -38,7 +39,7 @@ from mailha.site.agents import monitor_pause
 from mailha.site.observe.routed import read as read_routed
 from mailha.site.records import spare
 from mailha.site.records.replacement import unfinished_replacement
-from mailha.sync import link, peers, ssh
+from mailha.sync import link
 
 PACEMAKER, COROSYNC = "pacemaker.service", "corosync.service"
 

@@ -35,6 +35,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.peering import ssh
 from mailha.products.catalog import of_resource
 from mailha.services import records
 from mailha.site.inventory import places
@@ -42,7 +43,7 @@ from mailha.site.inventory.packages import SITE, PackageDatabase, PackageReader
 from mailha.site.inventory.places import is_within
 from mailha.site.inventory.survey import POSTFIX_DIRECTORIES
 from mailha.site.model.model import has_site
-from mailha.sync import pause, ssh
+from mailha.sync import pause
 
 TIMEOUT = 10.0
 REPLY_TIMEOUT = 30.0

@@ -17,7 +17,8 @@ from mailha.common import errors
 from mailha.common.errors import printable
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import hooks, kept, peers, restoring
+from mailha.peering import peers
+from mailha.sync import hooks, kept, restoring
 from mailha.sync.kept import NEEDS_REVIEW, format_time
 
 

@@ -9,7 +9,8 @@ from argparse import _SubParsersAction
 from mailha.common import errors, text_files
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import pairing, peers
+from mailha.peering import peers
+from mailha.sync import pairing
 
 DESCRIPTION = """\
 Pair this node with NODE: exchange the replication keys and the host keys of both SSH servers. Each

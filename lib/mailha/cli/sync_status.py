@@ -20,7 +20,8 @@ from mailha.cluster import update_labels
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import needed, peers
+from mailha.peering import peers
+from mailha.sync import needed
 from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
 from mailha.sync.kept import (CONFLICT, DESCRIPTIONS, NEEDS_REVIEW, REVIEW_COMMAND, format_time,
                               review_advice)

@@ -22,7 +22,8 @@ from mailha.pair.keys import create_key, public_key, revoke
 from mailha.pair.node import Node, NodeUnreachable, local
 from mailha.pair.paths import DIRECTORY, KNOWN_HOSTS
 from mailha.pair.ssh import run_ssh_client, task_key
-from mailha.sync import link, peers, ssh
+from mailha.peering import peers, ssh
+from mailha.sync import link
 
 ATTRIBUTE = "mailha-join"
 COMMENT = "mailha-task"

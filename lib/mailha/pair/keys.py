@@ -12,7 +12,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY, KEY, KNOWN_HOSTS, MIRRORED, TESTED_DEVICES, WATCH_BEFORE
-from mailha.sync.peers import AUTHORIZED_KEYS, KEY_TYPES, authorize
+from mailha.peering.peers import AUTHORIZED_KEYS, KEY_TYPES, authorize
 
 COMMENT = "mailha-setup"
 """The comment on setup's key in authorized_keys. It identifies the key for removal."""

@@ -20,8 +20,8 @@ from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, ChildRe
 from mailha.node.machine import Machine
 from mailha.pair import calls, ssh
 from mailha.pair.paths import BACKUP_SUFFIX
-from mailha.sync.peers import short_name
-from mailha.sync.ssh import close_shared
+from mailha.peering.peers import short_name
+from mailha.peering.ssh import close_shared
 
 TIMEOUT = 60.0
 

@@ -8,11 +8,11 @@ from typing import Iterator
 from mailha.common import errors
 from mailha.flow.result import CRITICAL
 from mailha.node.machine import Machine
+from mailha.peering import ssh
 from mailha.site.records import watch_settings
 from mailha.status import gather, report, routed
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
-from mailha.sync import ssh
 
 STATUS_TIMEOUT = 10.0
 """Timeout for the active node's answer, in seconds."""

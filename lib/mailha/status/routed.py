@@ -8,9 +8,9 @@ import contextlib
 from mailha.cluster import cib, pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.peering import ssh
 from mailha.site.observe import routed
 from mailha.site.observe.routed import RoutedAddress
-from mailha.sync import ssh
 
 TIMEOUT = 30.0
 POLL_INTERVAL = 2.0

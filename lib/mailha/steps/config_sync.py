@@ -11,10 +11,10 @@ from mailha.pair.node import Node
 from mailha.pair.paths import KEY, KNOWN_HOSTS
 from mailha.pair.ssh import agent_options
 from mailha.pair.waiting import wait_until
+from mailha.peering import peers
 from mailha.site.model.model import Pair
 from mailha.steps.configuration import SCAN_TIMEOUT
 from mailha.steps.step import Step
-from mailha.sync import peers
 
 SENDER_TIMEOUT = 20.0
 """Seconds to wait for the config-sync sender to start, or to restart after a profile change."""

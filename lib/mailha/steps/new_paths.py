@@ -18,6 +18,7 @@ from mailha.check.needs.paths import RECORD, CreatedPaths, PathSearch
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.peering import peers, ssh
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.ownership import MAILDROP, MESSAGES
 from mailha.services import contents, records
@@ -27,7 +28,7 @@ from mailha.site.inventory.packages import MACHINE, kind_of
 from mailha.site.records.watch_settings import RUN_DIRECTORY
 from mailha.status import comparison
 from mailha.steps import skeleton
-from mailha.sync import empty_copies, peers, ssh
+from mailha.sync import empty_copies
 from mailha.sync.empty_copies import EmptyCopy
 from mailha.sync.selection import ancestors
 

@@ -15,6 +15,7 @@ from mailha.cluster.pacemaker import DEGRADED, Failure
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.waiting import wait_until
+from mailha.peering import ssh
 from mailha.site.addresses import address_move
 from mailha.site.model.mail_service import MailService
 from mailha.site.model.model import SYNC
@@ -24,7 +25,6 @@ from mailha.steps.mail_flow import FlowStopped
 from mailha.steps.placement import MailPlacement, MovedBack, describe, pending_switchover
 from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep
 from mailha.steps.step import Step
-from mailha.sync import ssh
 
 PUSH_TIMEOUT = 120.0
 """Timeout for a config-sync comparison of the nodes, in seconds."""

@@ -27,8 +27,8 @@ own_files                     the files that a node's own configuration names
 needed                        the files that the configuration uses, but that are not sent
 inotify, scanning, digests    find and read the changed files
 sending, source, replica      the sender, its local files, and one thread for each peer
-link, ssh, protocol           the connection to a peer, which may run a different release
-pairing, peers                the key exchange and the list of peers
+link                          the connection to a peer, through mailha.peering
+pairing                       the key exchange of `mailha sync pair`
 generation                    which node may send
 catching_up, freshness        profile=site: a starting node first gets its peer's unsent changes
 outdated, deferral            the record of an old configuration, and the mail that waits for it

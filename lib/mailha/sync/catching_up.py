@@ -17,6 +17,7 @@ from mailha.cluster import cib, pacemaker
 from mailha.cluster.cib import Cib, Resource
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.peering import peers, protocol
 from mailha.sync import (
     accounts,
     cluster,
@@ -27,8 +28,6 @@ from mailha.sync import (
     outdated,
     own_files,
     pause,
-    peers,
-    protocol,
     sent_mark,
     snapshots,
 )

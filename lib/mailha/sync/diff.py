@@ -15,7 +15,8 @@ from mailha.agent.values import Paths, Words
 from mailha.cluster import cib
 from mailha.common.errors import printable
 from mailha.node.machine import Machine
-from mailha.sync import cluster, needed, node_identity, own_files, peers, restoring
+from mailha.peering import peers
+from mailha.sync import cluster, needed, node_identity, own_files, restoring
 from mailha.sync.comparing import DIFFERS, FOREIGN, NEWER, ONLY_HERE, ONLY_THERE, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest
 from mailha.sync.scanning import DIRECTORY, EVERYTHING, FILE, Scanner, SyncEntry

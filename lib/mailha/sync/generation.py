@@ -27,7 +27,7 @@ from mailha.node import files
 from mailha.node.commands import ChildFailed
 from mailha.node.files import write_atomic
 from mailha.node.machine import Machine
-from mailha.sync.protocol import Refused
+from mailha.peering.protocol import Refused
 from mailha.sync.settings import SyncPlaces
 
 NAME = ".mailha-sync-generation"

@@ -23,7 +23,7 @@ OF_PEER = "/var/lib/mailha/site/hosts-of-peer"
 """The other node's FILE, as setup has found it."""
 COROSYNC = "/etc/corosync/corosync.conf"
 PEERS = "/etc/mailha/sync/peers"
-"""See mailha.sync.peers, which is too slow to import in each monitor."""
+"""See mailha.peering.peers, which is too slow to import in each monitor."""
 
 RESTORED = "# mailha adds the lines of the mail site again after each boot. Keep this line."
 """While FILE has this line, a missing entry was deleted on purpose, and not by cloud-init."""

@@ -34,14 +34,14 @@ from mailha.common import errors
 from mailha.node import login_text
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
-from mailha.sync import peers, protocol
+from mailha.peering import peers, protocol
+from mailha.peering.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
+from mailha.peering.protocol import COMMAND_PREFIX, OLD_REQUEST, PREAMBLE, REPLY_PREFIX, Members
+from mailha.peering.ssh import CONNECT_TIMEOUT, USER, close_shared, command
 from mailha.sync.manifest import Manifest
-from mailha.sync.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
-from mailha.sync.protocol import COMMAND_PREFIX, OLD_REQUEST, PREAMBLE, REPLY_PREFIX, Members
 from mailha.sync.scanning import EVERYTHING, Scan, SyncEntry
 from mailha.sync.selection import Selection, is_valid_path
 from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
-from mailha.sync.ssh import CONNECT_TIMEOUT, USER, close_shared, command
 
 OPTIONS = ["--links", "--perms", "--times", "--owner", "--group", "--acls", "--xattrs",
            "--whole-file", "--timeout=20", "--no-protect-args"]

@@ -4,7 +4,7 @@
 Each node gives the other an offer: one line with its name, its public key for config-sync, and its
 SSH host keys. A single command can exchange both offers over the administrator's SSH login. Without
 a login, the administrator copies each node's offer to the other node, and must make sure that it is
-not altered on the way. mailha.sync.peers stores the result.
+not altered on the way. mailha.peering.peers stores the result.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ import mailha
 from mailha.common import errors
 from mailha.node import login_text
 from mailha.node.machine import Machine
-from mailha.sync import link, peers
-from mailha.sync.peers import PairingOffer
+from mailha.peering import peers
+from mailha.peering.peers import PairingOffer
+from mailha.peering.ssh import KEEPALIVES
+from mailha.sync import link
 from mailha.sync.settings import RUN_DIRECTORY
-from mailha.sync.ssh import KEEPALIVES
 
 DEFAULT_PROGRAM = "/usr/sbin/mailha"
 """The default path of the tool, used unless it was started from a different path."""

@@ -27,8 +27,10 @@ from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import (accounts, catching_up, freshness, needed, outdated, pause, protocol,
-                         snapshots, standby)
+from mailha.peering import protocol
+from mailha.peering.protocol import COMMAND_PREFIX, Refused
+from mailha.sync import (accounts, catching_up, freshness, needed, outdated, pause, snapshots,
+                         standby)
 from mailha.sync.comparing import AGREED, NEWER, NEWER_REASON, TreeComparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import ACCOUNTS, Hooks, run_pending
@@ -36,7 +38,6 @@ from mailha.sync.installing import Installation
 from mailha.sync.kept import CONFLICT, NEEDS_REVIEW, UNSENT, KeptCopies
 from mailha.sync.link import SyncRequest, request_file, require_rsync
 from mailha.sync.manifest import Manifest
-from mailha.sync.protocol import COMMAND_PREFIX, Refused
 from mailha.sync.safe_paths import clone, parent
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.selection import Selection, is_valid_path
@@ -170,7 +171,7 @@ def _rsync(words: Sequence[str], path: str, *, sender: bool) -> int:
 def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str, Any]:
     """Compare this node with a request, install the files in `staging`, and return the reply.
 
-    mailha.sync.protocol explains the keys of the reply.
+    mailha.peering.protocol explains the keys of the reply.
     """
     places = SyncPlaces(request.resource)
     if not request.generation:

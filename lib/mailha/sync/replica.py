@@ -15,11 +15,11 @@ from typing import Any, Collection, Mapping
 
 from mailha.agent import internal_error
 from mailha.common import errors
+from mailha.peering.peers import Peer
+from mailha.peering.protocol import HOOKS, PeerFailed, Refused
 from mailha.sync import needed
 from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest, require_rsync
-from mailha.sync.peers import Peer
-from mailha.sync.protocol import HOOKS, PeerFailed, Refused
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.source import SyncSource
 

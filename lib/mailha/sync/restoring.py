@@ -14,7 +14,8 @@ from typing import Iterator
 from mailha.common import errors
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import control, peers, protocol
+from mailha.peering import peers, protocol
+from mailha.sync import control
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.kept import NEEDS_REVIEW, REPLACED, UNDELETED, KeptCopies, KeptCopy, format_time
 from mailha.sync.link import PeerLink

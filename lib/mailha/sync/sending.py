@@ -19,7 +19,8 @@ from mailha.common import errors
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 from mailha.node.systemd import notify, watchdog_interval
-from mailha.sync import freshness, peers, sent_mark
+from mailha.peering import peers
+from mailha.sync import freshness, sent_mark
 from mailha.sync.cluster import delete_attributes
 from mailha.sync.comparing import LEFT_ALONE
 from mailha.sync.control import ControlServer

@@ -13,7 +13,7 @@ from typing import Callable
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.sync import ssh
+from mailha.peering import ssh
 from mailha.why import record
 from mailha.why.record import NodeRecord
 

@@ -16,8 +16,8 @@ from fake_pair.registry import failure, on, program, script
 from mailha.node import login_text
 from mailha.pair import keys
 from mailha.pair.ssh import SSH_FAILED
-from mailha.sync import peers
-from mailha.sync import ssh as sync_ssh
+from mailha.peering import peers
+from mailha.peering import ssh as sync_ssh
 
 HOST_KEY = "/etc/ssh/ssh_host_ed25519_key"
 

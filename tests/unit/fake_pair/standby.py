@@ -6,9 +6,9 @@ Each NAME.service in machine.inventory is a package, with its configuration in /
 
 from __future__ import annotations
 
+from mailha.peering import peers
 from mailha.site.inventory.packages import SITE
 from mailha.site.inventory.units import InventoryUnit
-from mailha.sync import peers
 
 from fake_pair import openssh
 from fake_pair.registry import on, program, remote, replaces, run_unchanged

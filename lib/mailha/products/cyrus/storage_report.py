@@ -11,11 +11,11 @@ from mailha.cluster.disks import FILESYSTEM
 from mailha.common import errors
 from mailha.node import data_links, mounts
 from mailha.node.machine import Machine
+from mailha.peering.peers import node_name
 from mailha.products.cyrus import config_reader, storage_check
 from mailha.products.cyrus.imapd import Imapd
 from mailha.products.cyrus.storage_check import Survey, Verdict
 from mailha.products.cyrus.storage_rules import LASTING, Requirements
-from mailha.sync.peers import node_name
 
 DISK_TIMEOUT = 5.0
 """Timeout for each access to a local disk, which may be slow or dead, in seconds."""

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from mailha.common import errors
 from mailha.flow.clients import REFUSED
 from mailha.node.machine import Machine
-from mailha.sync import ssh
+from mailha.peering import ssh
 from mailha.tasks.drill.mail import DeliveryPath, DrillAccount, DrillSender, Imap, Smtp, is_deferred
 
 REMOTE_TEST_TIMEOUT = 60.0

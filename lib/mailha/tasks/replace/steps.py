@@ -18,6 +18,7 @@ from mailha.pair.keys import COMMENT, remove_keys, revoke
 from mailha.pair.node import Node
 from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY, TESTED_DEVICES
 from mailha.pair.waiting import wait_until
+from mailha.peering import peers
 from mailha.site.hardware import devices
 from mailha.site.model.model import Pair
 from mailha.site.records.replacement import RECORD
@@ -35,7 +36,6 @@ from mailha.steps import (
 from mailha.steps.fencing import VerifyFencing
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
-from mailha.sync import peers
 from mailha.sync.settings import SyncPlaces
 from mailha.tasks import unfinished
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from mailha.common import errors
 from mailha.console.terminal import Terminal
+from mailha.peering import ssh
 from mailha.site.model.model import Pair
 from mailha.status import remote, report
 from mailha.steps import local_mail, watch_timer
-from mailha.sync import ssh
 
 
 def run(terminal: Terminal, pair: Pair) -> None:

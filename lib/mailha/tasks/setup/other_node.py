@@ -16,10 +16,10 @@ from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.keys import COMMENT, public_key
 from mailha.pair.node import Node, local
+from mailha.peering import peers
 from mailha.site.model import model
 from mailha.site.model.model import Pair
 from mailha.steps import corosync
-from mailha.sync import peers
 from mailha.tasks import joining, preflight, task
 from mailha.tasks.setup import lock
 

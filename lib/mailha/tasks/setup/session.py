@@ -22,11 +22,11 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.keys import public_key, remove_keys
 from mailha.pair.node import Node, local
 from mailha.pair.paths import DIRECTORY
+from mailha.peering import peers
 from mailha.site.model import model
 from mailha.steps import corosync
 from mailha.steps.interruptions import SIGNALS
 from mailha.steps.step import Step
-from mailha.sync import peers
 from mailha.tasks import preflight, task, unfinished, unit
 from mailha.tasks.extension import moves_whole_site
 from mailha.tasks.setup import (

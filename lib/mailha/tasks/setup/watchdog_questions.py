@@ -17,6 +17,7 @@ from mailha.pair import access
 from mailha.pair.keys import public_key
 from mailha.pair.node import Node
 from mailha.pair.resolver import resolve
+from mailha.peering import peers
 from mailha.site.model.model import DISK, SBD, WITNESS, Site
 from mailha.steps import cluster, corosync, disk, witness
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
@@ -27,7 +28,6 @@ from mailha.steps.watchdog_config import (
     read_config,
     require_not_pausable,
 )
-from mailha.sync import peers
 from mailha.tasks.setup import watchdog
 from mailha.tasks.setup.disk_questions import confirm_erasing
 from mailha.tasks.setup.steps import vote

@@ -19,10 +19,10 @@ from mailha.node.commands import ENVIRONMENT
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import local
+from mailha.peering import peers
 from mailha.services.contents import RESTORED
 from mailha.site.records.spare import RUN_DIRECTORY, STATE_DIRECTORY, SpareState
 from mailha.steps import units
-from mailha.sync import peers
 from mailha.tasks import arguments, unit
 from mailha.tasks.spare import copies, proof
 

@@ -20,9 +20,9 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.pair.access import key_expiry
 from mailha.pair.node import NO_SUCH_PROGRAM, local
+from mailha.peering import peers
 from mailha.steps import packages
 from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN, SYSTEMCTL
-from mailha.sync import peers
 
 UNIT = "corosync-qnetd"
 DATABASE = "/etc/corosync/qnetd/nssdb"

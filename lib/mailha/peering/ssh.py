@@ -17,8 +17,8 @@ from mailha.common import errors
 from mailha.node import login_text
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildResult, ChildTimedOut, exit_error
 from mailha.node.machine import Machine
-from mailha.sync import peers, protocol
-from mailha.sync.peers import KEY, KNOWN_HOSTS, Peer
+from mailha.peering import peers, protocol
+from mailha.peering.peers import KEY, KNOWN_HOSTS, Peer
 
 FACTS = "mailha check --facts"
 """Reports facts about this node to `mailha check` on a peer."""
