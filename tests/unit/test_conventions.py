@@ -12,6 +12,7 @@ import mailha
 LIBRARY = Path(mailha.__file__).parent
 SOURCES = {path.relative_to(LIBRARY): path.read_text() for path in LIBRARY.rglob("*.py")}
 PARTS = [part for package in split.PACKAGES for part in package.parts]
+SITE_FOLDERS = re.findall(r"^    (\w+)  ", SOURCES[Path("site/__init__.py")], re.MULTILINE)
 
 
 def part_of(path):
@@ -49,6 +50,40 @@ def test_no_import_leads_to_a_later_part_or_to_a_package_that_may_be_absent():
             if packages[imported].name not in (package.name, *package.needs):
                 wrong.append(f"{path} imports {imported} of the package {packages[imported].name}")
     assert wrong == [], "see lib/mailha/__init__.py"
+
+
+def site_folder_of(path):
+    """Return "model" for site/model/model.py, and "" for a file that is in no folder of site/."""
+    if path.parts[0] != "site" or path.parts[1] == "__init__.py":
+        return ""
+    return path.parts[1].removesuffix(".py")
+
+
+def allowed_site_imports(folder):
+    """Return the folders of site/ that the docstring of a folder allows it to import."""
+    source = SOURCES.get(Path("site", folder, "__init__.py"), "")
+    match = re.search(r"May import from mailha\.site: ([^.]+)\.", source)
+    if not match or match[1] == "nothing":
+        return set()
+    return set(match[1].replace(",", " ").split())
+
+
+def test_every_module_of_site_is_in_a_listed_folder():
+    assert set(map(site_folder_of, SOURCES)) == {*SITE_FOLDERS, ""}
+
+
+def test_imports_among_the_folders_of_site_point_one_way():
+    wrong = []
+    for position, folder in enumerate(SITE_FOLDERS):
+        for later in allowed_site_imports(folder) - set(SITE_FOLDERS[:position]):
+            wrong.append(f"site/{folder} allows {later}, which is not listed before it")
+    for path in filter(site_folder_of, SOURCES):
+        folder = site_folder_of(path)
+        allowed = {"", folder, *allowed_site_imports(folder)}
+        for imported in imports_of(path):
+            if site_folder_of(imported) not in allowed:
+                wrong.append(f"{path} imports {imported}, which its __init__.py does not allow")
+    assert wrong == [], "see lib/mailha/site/__init__.py"
 
 
 def test_no_task_is_imported_by_another_task_or_by_the_frame():

@@ -4,4 +4,6 @@
 layout    the paths and databases to back up, and the resources to stop
 dumping   the size limit of a database's dump
 programs  the targets and exit codes of tar, restic and others
+
+May import from mailha.site: records, inventory, addresses, model, agents.
 """

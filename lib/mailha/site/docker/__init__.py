@@ -14,4 +14,6 @@ postfix     the instances of Postfix in the containers, for the probe
 health      which containers are dead or hung
 
 The search for the containers' data is in mailha.site.inventory.
+
+May import from mailha.site: handshake.
 """
