@@ -19,15 +19,26 @@ from failover.cluster import Cluster
 from failover.faults import switchover, node_failure
 from failover.mail import MailSender
 from failover.product import Move
-from failover.products.buddies import SERVERS, Server, product
+from failover.products.buddies import LMTP_PORT, SERVERS, Server, product
 from twonode.lab import LabError
 
+from backlog import Backlog
 from conftest import SUITE, keep
+from whole_sites import sh
 
 pytestmark = pytest.mark.weekly
 
 AGENT = "/usr/lib/ocf/resource.d/mailha/cyrus"
 ONE, TWO = SERVERS
+
+RELAY = f"""
+cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf
+touch /etc/postfix/main.cf
+postconf compatibility_level=3.6 myhostname=relay.example.com alias_maps= inet_protocols=ipv4 \\
+    virtual_mailbox_domains=server1.example.com virtual_transport=lmtp:{ONE.address}:{LMTP_PORT} \\
+    lmtp_destination_recipient_limit=1
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --now postfix
+"""
 
 
 class Buddies:
@@ -193,3 +204,19 @@ def test_leftovers_of_crash_do_not_block_start(buddies: Buddies) -> None:
     buddies.run(ONE.home, "crm_resource", "--cleanup", timeout=60)
     buddies.wait_until("it runs again", buddies.cluster.all_run)
     assert buddies.senders[1].refusals == [], "the other instance's users have noticed"
+
+
+def test_relay_on_the_buddy_delivers_after_a_power_cut_under_a_backlog(shared: Buddies) -> None:
+    """The frozen server lets each LMTP session of its buddy's Postfix wait for a reply."""
+    lab = shared.cluster.lab
+    for node in (ONE.home, TWO.home):
+        sh(lab, node, RELAY)
+    backlog = Backlog(lab, TWO.home, f"{ONE.users[0]}@server1.example.com", LMTP_PORT)
+    backlog.follow_remedy_of_check()
+    backlog.begin_delivery()
+    sh(lab, ONE.home, f"systemctl kill --signal=STOP {ONE.unit}")
+    backlog.await_idle_sessions()
+    lab.poweroff(ONE.home)
+    shared.wait_until("the failover", lambda: shared.cluster.survivor_runs(TWO.home))
+    headers = f"grep -rih ^Message-ID: {ONE.root}/data/partition1 --include='*.'"
+    backlog.deliver_new_message("new", lambda: sh(lab, TWO.home, headers))

@@ -9,13 +9,13 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import re
 import shutil
 import time
 from pathlib import Path
 
 import pytest
 
+from backlog import Backlog
 from cluster_view import ClusterView
 from conftest import SUITE, keep
 from failover.cluster import Cluster
@@ -260,33 +260,36 @@ def test_why_does_not_call_a_reload_an_outage(site):
     assert outages() == before
 
 
-def queue_messages(lab, node, names):
-    for_each = f"printf 'Message-ID: <%s@test>\\n\\nx\\n' $name | sendmail {USERS[0].email}"
-    sh(lab, node, f"for name in {' '.join(names)}; do {for_each}; done")
+def test_mail_flows_after_a_power_cut_of_the_database_under_a_backlog(site):
+    """Kopano's own sessions wait for the frozen database on the other node."""
+    lab, node = site.lab, site.active
+    other = site.other(node)
+    sh(lab, node, f"crm_resource -r mysql --move -N {other}")
+    sh(lab, node, "crm_resource --wait")
+    assert (site.active, site.place_of(DATABASE)) == (node, other)
+    backlog = Backlog(lab, node, USERS[0].email, LMTP_PORT)
+    backlog.follow_remedy_of_check()
+    backlog.begin_delivery()
+    sh(lab, other, "systemctl kill --signal=STOP mariadb")
+    backlog.await_idle_sessions()
+    lab.poweroff(other)
+    site.survivor_runs(node)
+    sh(lab, node, "crm_resource -r mysql --clear; crm_resource --wait")
+    backlog.deliver_new_message("database", lambda: kopano.in_database(lab, node))
+    lab.poweron(other)
+    site.all_run(node)
+    wait_for("an empty queue", lambda: not sh(lab, node, "postqueue -f; postqueue -j"))
 
 
 def test_survivor_delivers_after_a_power_cut_under_a_backlog(site):
     """The frozen database lets each LMTP session of the standby wait for its reply."""
     lab, node = site.lab, site.active
     standby = site.other(node)
-    report = json.loads(task(lab, standby, "check", "--json").stdout)
-    remedies = {finding["node"]: finding["remedy"] for finding in report["findings"]
-                if finding["check"] == "keepalive"}
-    sh(lab, standby, remedies[standby])
-    assert f"{standby} sends the first TCP keepalive" not in words(task(lab, standby, "check"))
-
-    sh(lab, standby, "postconf defer_transports=lmtp; postfix reload")
-    queue_messages(lab, standby, [f"old{number}" for number in range(150)])
-    wait_for("the backlog", lambda: not sh(lab, standby, "ls /var/spool/postfix/maildrop"))
-    sh(lab, standby, "postconf -X defer_transports; postfix reload; postqueue -f")
-    sessions = f"ss -Htno state established 'dport = :{LMTP_PORT}'"
-    wait_for("the sessions", lambda: len(sh(lab, standby, sessions).splitlines()) >= 5)
+    backlog = Backlog(lab, standby, USERS[0].email, LMTP_PORT)
+    backlog.follow_remedy_of_check()
+    backlog.begin_delivery()
     sh(lab, node, "systemctl kill --signal=STOP mariadb")
-    wait_for("idle sessions", lambda: len(re.findall(
-        r"keepalive,(?:2[0-7]|1\d)sec", sh(lab, standby, sessions))) >= 5)
+    backlog.await_idle_sessions()
     lab.poweroff(node)
-    wait_for("the failover", lambda: site.cluster.survivor_runs(standby))
-    begin = time.monotonic()
-    queue_messages(lab, standby, ["new"])
-    wait_for("the new message", lambda: "<new@test>" in kopano.in_database(lab, standby))
-    print(f"a new message is delivered {time.monotonic() - begin:.0f} s after Kopano's start")
+    site.survivor_runs(standby)
+    backlog.deliver_new_message("kopano", lambda: kopano.in_database(lab, standby))
