@@ -26,6 +26,7 @@ node_identity, withheld       which files are node-specific
 own_files                     the files that a node's own configuration names
 needed                        the files that the configuration uses, but that are not sent
 inotify, scanning, digests    find and read the changed files
+path_limit                    refuses a selection with too many files
 sending, source, replica      the sender, its local files, and one thread for each peer
 link                          the connection to a peer, through mailha.peering
 pairing                       the key exchange of `mailha sync pair`

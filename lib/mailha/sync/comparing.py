@@ -200,7 +200,7 @@ class TreeComparison:
 
     def _compare_entry(self, path: str, entry: SyncEntry) -> None:
         present = self.present.get(path)
-        if present is not None and present.fingerprint == entry.fingerprint:
+        if present == entry or (present is not None and present.fingerprint == entry.fingerprint):
             self.equal[path] = entry.fingerprint
             return
         self.changed[path] = entry

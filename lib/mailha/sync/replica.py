@@ -20,6 +20,7 @@ from mailha.peering.protocol import HOOKS, PeerFailed, Refused
 from mailha.sync import needed
 from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest, require_rsync
+from mailha.sync.path_limit import TooManyPaths
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.source import SyncSource
 
@@ -314,7 +315,7 @@ class Replica(threading.Thread):
             self._in_flight = {}
             self._failed_at = time.monotonic()
             self._set_state(PAUSED if isinstance(error, Paused) or refusal == "busy" else
-                            REFUSED if refusal else
+                            REFUSED if refusal or isinstance(error, TooManyPaths) else
                             BEHIND if isinstance(error, PeerFailed) else UNREACHABLE, error)
 
     def _set_state(self, state: str, trouble: errors.MailhaError | None = None) -> None:

@@ -303,6 +303,7 @@ class _Rules:
     def __init__(self, rules: Iterable[NeverRule]) -> None:
         self._paths: dict[str, str] = {}
         self._patterns: list[tuple[str, str]] = []
+        self._of_directories = {"": ""}
         for pattern, reason, _ in rules:
             if _WILDCARD.search(pattern):
                 self._patterns.append((_translate(pattern.rstrip("/")), reason))
@@ -313,13 +314,14 @@ class _Rules:
 
     def reason(self, path: str) -> str:
         """Return why a path is excluded, or "" if it is not."""
-        while path:
-            if path in self._paths:
-                return self._paths[path]
-            if self._any.match(path):
-                return next(reason for text, reason in self._patterns if re.match(text, path))
-            path = path.rpartition("/")[0]
-        return ""
+        if path in self._paths:
+            return self._paths[path]
+        if self._any.match(path):
+            return next(reason for text, reason in self._patterns if re.match(text, path))
+        directory = path.rpartition("/")[0]
+        if directory not in self._of_directories:
+            self._of_directories[directory] = self.reason(directory)
+        return self._of_directories[directory]
 
 
 def ancestors(paths: Iterable[str]) -> Iterator[str]:

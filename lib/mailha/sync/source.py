@@ -17,6 +17,7 @@ from mailha.sync.generation import SyncState, locked
 from mailha.sync.inotify import DirectoryWatcher
 from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
+from mailha.sync.path_limit import require_few_paths
 from mailha.sync.pause import Pause
 from mailha.sync.scanning import EVERYTHING, Scanner
 from mailha.sync.sent_mark import MarkKeeper
@@ -139,6 +140,7 @@ class SyncSource:
         if EVERYTHING in whole:
             whole = frozenset([EVERYTHING])
             self._select(self.settings)
+            require_few_paths(self.machine, self.selection)
             if self.due:
                 self.due = sorted(Manifest(self.machine, self.places).hooks)
             if self.selection.site:
