@@ -6,7 +6,6 @@ tests/lab/test_cyrus_damaged_mailboxes.py shows that Cyrus opens the repaired ma
 
 from __future__ import annotations
 
-import argparse
 import os
 from dataclasses import replace
 
@@ -16,7 +15,6 @@ from cyrus_instance import BIN, Node, prepare
 from cyrus_mailboxes import Mailboxes
 from fake_machine import FakeUnit, Program
 
-from mailha.cli.mailboxes import declare
 from mailha.cluster import cib
 from mailha.products.cyrus import index, index_repair
 
@@ -38,16 +36,6 @@ def node(tmp_path, capfd, monkeypatch):
 def repair(node, *more):
     """Call `mailha mailboxes --repair`."""
     return call(node.machine, "mailboxes", "--repair", *more, "server1")
-
-
-def test_old_option_mend_still_works_and_is_unlisted(node):
-    assert node.start().code == 0
-    assert call(node.machine, "mailboxes", "--mend", "server1").code == 0
-    assert node.mailboxes.reconstructed == ["user.anna"]
-    parser = argparse.ArgumentParser()
-    declare(parser)
-    usage = parser.format_help()
-    assert "--repair" in usage and "--mend" not in usage
 
 
 # A long START section

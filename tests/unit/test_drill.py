@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import imaplib
 import json
@@ -23,7 +22,6 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.site.model.mail_service import MailService
 from mailha.tasks.drill import failover, final_check, mail, probe_messages, report
-from mailha.tasks.drill import command as drill
 from mailha.tasks.drill.failover import TimelineEvent
 from mailha.tasks.drill.final_check import PathResult
 from mailha.tasks.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
@@ -299,16 +297,6 @@ def test_failed_login_is_reported_before_the_drill():
         require_login(DrillSender(Imap(account([port]))))
     # No other account would help.
     assert "--port" in failure.value.remedy
-
-
-@pytest.mark.parametrize("arguments", [["--switchover", "--mail-to", "a@b"],
-                                       ["--move", "--letter-to", "a@b"]])
-def test_old_option_names_work_and_are_not_listed(arguments: list[str]) -> None:
-    parser = argparse.ArgumentParser()
-    drill.declare(parser)
-    options = parser.parse_args(arguments)
-    assert (options.switchover, options.mail_to) == (True, "a@b")
-    assert "--move" not in parser.format_help() and "--letter-to" not in parser.format_help()
 
 
 def test_smtp_is_tested_although_postscreen_delays_the_banner(server, postfix, monkeypatch):

@@ -3,14 +3,12 @@
 
 from __future__ import annotations
 
-import argparse
 import math
 import threading
 from xml.etree import ElementTree
 
 import pytest
 
-from mailha.cli import prove
 from mailha.cluster.quorum import Quorum
 from mailha.prove import proof
 from mailha.prove.configuration import ProvedConfiguration, UnsupportedConfiguration
@@ -42,11 +40,3 @@ def test_resource_limit_is_checked_before_the_baseline_runs():
                        match="101 resources are too many: the limit is 100"):
         proof.prove(cib(101), baseline=cib(100), progress=shown.append)
     assert not shown
-
-
-@pytest.mark.parametrize("option", ["--baseline", "--than"])
-def test_baseline_keeps_its_old_name_unlisted(option):
-    parser = argparse.ArgumentParser()
-    prove.declare(parser)
-    assert parser.parse_args([option, "now.xml"]).baseline == "now.xml"
-    assert "--than" not in parser.format_help()

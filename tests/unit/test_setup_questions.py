@@ -107,11 +107,9 @@ def test_no_in_the_answers_file_is_never_treated_as_yes(tmp_path, line, error):
         assert agreed() == ("load" not in line.lower(), "reset" not in line.lower())
 
 
-def test_an_answers_file_may_have_the_old_names():
-    from_file = questions.Questions(FakeMachine(), questions.parse(
-        "Tell: admin@example.com\nneighbour./etc/cron.d/Backup: stays\n"))
+def test_service_in_an_answers_file_keeps_the_case_of_its_path():
+    from_file = questions.Questions(FakeMachine(), {"Service./etc/cron.d/Backup": "stays"})
     answers_file.validate(from_file)
-    assert from_file.proposed("alert-to") == "admin@example.com"
     assert from_file.as_written("service.") == {"/etc/cron.d/Backup": "stays"}
 
 
@@ -119,16 +117,10 @@ def test_remembered_answers_may_have_the_old_names():
     machine = FakeMachine()
     machine.files.put(questions.REMEMBERED_FILE, b"tell: admin@example.com\n")
     assert questions.Questions(machine, None).known("alert-to") == "admin@example.com"
-
-
-def test_old_and_new_name_must_not_have_different_answers():
-    questions.Questions(FakeMachine(), {"tell": "a@example.com", "alert-to": "a@example.com"})
-    with pytest.raises(errors.Failed, match="'tell' is the old name of 'alert-to'"):
-        questions.Questions(FakeMachine(), {"tell": "a@example.com", "Alert-To": "b@example.com"})
-
-
-def test_help_does_not_list_the_old_names():
-    assert not any(name in setup.EPILOG for name in questions.RENAMED)
+    machine.files.put(questions.REMEMBERED_FILE, b"tell: nobody\nneighbour.web.service: stays\n")
+    remembered = questions.Questions(machine, None)
+    assert remembered.known("alert-to") == "none"
+    assert remembered.known("service.web.service") == "stays"
 
 
 class SetupStarted(Exception):

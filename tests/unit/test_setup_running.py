@@ -89,19 +89,6 @@ def test_old_answers_do_not_restore_the_pacemaker_alert():
         compare("alert-to: none", "", settings=relay)
 
 
-def test_old_answer_names_work_in_a_running_pair():
-    old = AS_SET_UP.replace("alert-to:", "tell:") + "neighbour.backup.service: stays\n"
-    assert compare(old) == ("", [])
-    assert compare(old, "")[1] == ["admin@example.com"]
-    assert compare("tell: nobody", "") == ("", [])
-
-
-@pytest.mark.parametrize("line", ["tell: nobody", "neighbour.web.service: stays"])
-def test_error_uses_the_old_name_if_the_file_does(line):
-    with pytest.raises(errors.Failed, match=f"'{line.partition(':')[0]}' cannot be applied"):
-        compare(line)
-
-
 @pytest.mark.parametrize("setting, has_sasldb", [
     ("", True), ("sasl_pwcheck_method: saslauthd", False), ("sasl_auxprop_plugin: ldapdb", False)])
 def test_saslpasswd2_is_advised_only_for_sasldb_and_with_a_realm(setting, has_sasldb):

@@ -70,8 +70,6 @@ def declare(parser: argparse.ArgumentParser) -> None:
                              "NAME:RESOURCE applies to one resource; can be repeated")
     parser.add_argument("--baseline", metavar="FILE",
                         help="report only the findings that this configuration does not have")
-    # the option's name up to release 0.2
-    parser.add_argument("--than", dest="baseline", help=argparse.SUPPRESS)
     parser.add_argument("--json", action="store_true", help="print a JSON document, for programs")
     parser.add_argument("--junit", metavar="FILE",
                         help="also write the result as JUnit XML, for CI systems")

@@ -25,9 +25,6 @@ NO_TERMINAL_REMEDY = "run the command in a terminal, or with --answers FILE"
 YES, NO = ("yes", "y", "true"), ("no", "n", "false")
 """The valid answers to a yes/no question."""
 
-RENAMED = {"tell": "alert-to", "neighbour.": "service."}
-"""Maps answer names from releases up to 0.2 to their new names. A final dot marks a prefix."""
-
 Check = Callable[[str], str]
 """Validates an answer: returns the problem ("" if there is none), or raises errors.Failed."""
 
@@ -69,12 +66,10 @@ class Questions:
                  ) -> None:
         self._agreed_by_option = agreed
         self._machine = machine
-        self._file_answers_original_case = _with_new_names(given or {})
+        self._file_answers_original_case = given or {}
         self._file_answers = None if given is None else \
-            {name.lower(): answer for name, answer in self._file_answers_original_case.items()}
-        self._names_in_file = {_new_name(name).lower(): name.lower() for name in given or ()}
-        self._remembered = {_new_name(name): answer
-                            for name, answer in parse(_read_remembered(machine)).items()}
+            {name.lower(): answer for name, answer in given.items()}
+        self._remembered = _with_current_names(parse(_read_remembered(machine)))
         self._has_failed = False
         self.is_resumed = False
         self.is_dry_run = False
@@ -176,10 +171,6 @@ class Questions:
         return {name[len(prefix):]: answer
                 for name, answer in self._file_answers_original_case.items()
                 if name.lower().startswith(prefix)}
-
-    def name_in_file(self, name: str) -> str:
-        """Return an answer's name as it appears in the answers file, which may be its old name."""
-        return self._names_in_file.get(name, name)
 
     def is_given(self, name: str) -> bool:
         """Return True if the answers file or an earlier run provides this answer."""
@@ -286,8 +277,7 @@ class Questions:
         for given_name, answer in (self._file_answers or {}).items():
             problem = validate(given_name, answer) if _matches(given_name, name) else ""
             if problem:
-                raise errors.Failed(f"{self.name_in_file(given_name)}: {problem}",
-                                    remedy="correct the answers file")
+                raise errors.Failed(f"{given_name}: {problem}", remedy="correct the answers file")
 
     def exchange(self, name: str, other_name: str) -> None:
         """Swap two remembered answers, if both exist."""
@@ -326,23 +316,18 @@ def _words(line: str) -> list[str]:
     return line.replace(",", " ").split()
 
 
-def _new_name(name: str) -> str:
-    """Return the current name of an answer, given its current or its old name."""
-    for old, new in RENAMED.items():
-        if name.lower() == old or old.endswith(".") and name.lower().startswith(old):
-            return new + name[len(old):]
-    return name
-
-
-def _with_new_names(answers: dict[str, str]) -> dict[str, str]:
-    """Rename old answers. Raises errors.Failed if the old and new names have different answers."""
-    lowercase = {name.lower(): answer for name, answer in answers.items()}
-    for name, answer in lowercase.items():
-        if lowercase.get(_new_name(name), answer) != answer:
-            raise errors.Failed(f"'{name}' is the old name of '{_new_name(name)}', and the two "
-                                "have different answers",
-                                remedy=f"remove '{name}' from the answers file")
-    return {_new_name(name): answer for name, answer in answers.items()}
+def _with_current_names(remembered: dict[str, str]) -> dict[str, str]:
+    """Translate the words "tell", "neighbour." and "nobody", which REMEMBERED_FILE may have."""
+    answers = {}
+    for name, answer in remembered.items():
+        if name == "tell":
+            name = "alert-to"
+        elif name.startswith("neighbour."):
+            name = "service." + name.removeprefix("neighbour.")
+        if name == "alert-to" and answer == "nobody":
+            answer = "none"
+        answers[name] = answer
+    return answers
 
 
 def _matches(name_in_file: str, name: str) -> bool:

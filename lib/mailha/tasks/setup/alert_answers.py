@@ -8,7 +8,6 @@ from dataclasses import asdict, replace
 from mailha.common import errors
 from mailha.console.questions import Questions
 from mailha.site.records.watch_settings import NAMES, WatchSettings
-from mailha.tasks.setup.steps import alerts
 
 RECIPIENT = "alert-to"
 """The name of the answer that specifies the email address or webhook URL for alerts."""
@@ -83,7 +82,7 @@ def _written_values(questions: Questions) -> dict[str, str]:
     destination = written.get(RECIPIENT, "")
     if is_url(destination) and values.setdefault("alert_webhook", destination) != destination:
         raise errors.Failed(
-            f"'{questions.name_in_file(RECIPIENT)}' and 'alert-webhook' have different URLs",
+            f"'{RECIPIENT}' and 'alert-webhook' have different URLs",
             remedy="remove one of them from the answers file",
         )
     return values
@@ -125,8 +124,7 @@ def is_url(answer: str) -> bool:
 
 def wants_no_alerts(answer: str) -> bool:
     """Return True if the answer for RECIPIENT asks for no alerts."""
-    # Releases up to 0.2 used "nobody" (NO_RECIPIENT) instead of "none".
-    return answer.lower() == NONE or answer == alerts.NO_RECIPIENT
+    return answer.lower() == NONE
 
 
 def email_in(answer: str) -> str:

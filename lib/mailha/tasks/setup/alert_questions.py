@@ -221,7 +221,7 @@ class WatchQuestions:
 
     def _validate_email(self) -> str:
         problem = alerts.recipient_error(self._pair.active, self._email)
-        return problem and f"{self._questions.name_in_file(RECIPIENT)}: {problem}"
+        return problem and f"{RECIPIENT}: {problem}"
 
     def _validate_alerts(self, settings: WatchSettings) -> str:
         if problem := _first_problem(settings) or _validate_storable(settings):
@@ -259,15 +259,14 @@ def warn_of_undeliverable_alerts(
     settings: the settings with the answers applied.
     """
     email = email_in(questions.proposed(RECIPIENT))
-    name = questions.name_in_file(RECIPIENT)
     if questions.is_unattended and email and settings.alert_webhook and not settings.alert_relay:
         terminal.warn(
-            f"the answer '{name}' is ignored once the webhook works, because email needs "
+            f"the answer '{RECIPIENT}' is ignored once the webhook works, because email needs "
             "'alert-relay'"
         )
     if wants_no_alerts(questions.given("").get(RECIPIENT, "")) and settings.alert_to:
         terminal.warn(
-            f"the answer '{name}' is ignored: alerts go to {settings.alert_to}; "
+            f"the answer '{RECIPIENT}' is ignored: alerts go to {settings.alert_to}; "
             f"'alert-relay: {NONE}' turns them off"
         )
     for address in (settings.alert_to or email).replace(",", " ").split():

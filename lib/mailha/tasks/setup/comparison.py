@@ -52,8 +52,7 @@ def compare_answers(terminal: Terminal, questions: Questions, node: Node) -> Ste
     settings = alert_questions.settings_with_answers(questions, node, site.recipient)
     if wants_no_alerts(answers.get(RECIPIENT, "")) and settings.alert_to:
         raise errors.Failed(
-            f"the answer '{questions.name_in_file(RECIPIENT)}' cannot be applied: alerts go to "
-            f"{settings.alert_to}",
+            f"the answer '{RECIPIENT}' cannot be applied: alerts go to {settings.alert_to}",
             remedy=f"'alert-relay: {NONE}' turns them off",
         )
     alert_questions.warn_of_undeliverable_alerts(terminal, questions, node, settings)
@@ -71,7 +70,7 @@ def compare_answers(terminal: Terminal, questions: Questions, node: Node) -> Ste
             terminal.warn(f"the answer '{name}' is ignored: {reason}")
     for name, reason in inapplicable:
         raise errors.Failed(
-            f"the answer '{questions.name_in_file(name)}' cannot be applied: {reason}",
+            f"the answer '{name}' cannot be applied: {reason}",
             remedy="nothing was changed; correct the answers file",
         )
     recipient = answers.get(RECIPIENT) or NONE

@@ -21,8 +21,6 @@ from mailha.site.render.patch import Patch
 from mailha.steps import cluster
 from mailha.steps.step import Step
 
-NO_RECIPIENT = "nobody"
-
 TEST_TIMEOUT = 120.0
 """Timeout for sending a test alert by email and to the webhook, in seconds."""
 
@@ -36,8 +34,8 @@ _UNRESOLVED = (2, 124)
 
 
 def address_error(answer: str) -> str:
-    """Return why an answer is neither an email address nor NO_RECIPIENT, or "" if it is valid."""
-    if answer == NO_RECIPIENT or _EMAIL_ADDRESS.fullmatch(answer):
+    """Return why an answer is not an email address, or "" if it is valid."""
+    if _EMAIL_ADDRESS.fullmatch(answer):
         return ""
     return "that is not an email address"
 
@@ -47,7 +45,7 @@ def recipient_error(source: Node, answer: str) -> str:
 
     source: the active node.
     """
-    if answer == NO_RECIPIENT or address_error(answer):
+    if address_error(answer):
         return address_error(answer)
     if source.succeeds(["test", "-x", events.SENDMAIL]):
         return ""
@@ -129,7 +127,7 @@ def send_test(host: Node, recipient: str) -> str:
 
     recipient: the administrator's answer.
     """
-    if recipient in ("", NO_RECIPIENT):
+    if not recipient:
         return "No alerts will be sent. Run 'mailha setup' again to specify a relay or a webhook."
     prefix = events.VARIABLE_PREFIX
     variables = [f"{prefix}kind={events.TEST}", f"{prefix}recipient={recipient}"]
