@@ -31,7 +31,6 @@ subprocess.run([sys.executable, "man/generate", PAGES], check=True)
 setup(
     # Not in pyproject.toml: old and new versions of setuptools accept no common form there.
     license="GPL-2.0-or-later",
-    # Up to 0.2, the manual had administrators link to these paths. They must not change.
     data_files=[
         ("lib/ocf/resource.d/mailha", glob("agents/*")),
         ("lib/systemd/system", glob("units/mailha-*")),

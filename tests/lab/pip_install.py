@@ -21,7 +21,7 @@ INSTALL = {
     "git": """
         cd /root/mailha; git init -q; git add .
         git -c user.name=root -c user.email=root@localhost commit -qm release; cd /
-        /opt/mailha/bin/pip install 'mailha[ipmi] @ git+file://localhost/root/mailha'"""}
+        /opt/mailha/bin/pip install 'mailha @ git+file://localhost/root/mailha'"""}
 
 ALL_START = """
 for agent in $(crm_resource --list-agents ocf:mailha); do

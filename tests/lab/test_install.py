@@ -19,16 +19,6 @@ pytestmark = pytest.mark.weekly     # test_journey_bluemind installs the wheel
 
 USER = "anna@town.example"
 
-RELEASE = "7455e9c"
-
-AS_IN_ITS_MANUAL = """
-/opt/mailha/bin/pip install /root/mailha
-ln -s /opt/mailha/lib/ocf/resource.d/mailha /usr/lib/ocf/resource.d/
-ln -s /opt/mailha/bin/mailha* /opt/mailha/bin/fence_* /usr/sbin/
-ln -s /opt/mailha/share/doc/mailha /usr/share/doc/; cp -rs /opt/mailha/share/man /usr/local/share/
-systemctl link /opt/mailha/lib/systemd/system/*.service
-"""
-
 FILES = r"""
 find usr -type f \( -path '*mailha*' -o -name 'fence_*' -newer /opt/mailha/pyvenv.cfg \) \
     -printf '%p %m\n' | sort"""
@@ -66,18 +56,12 @@ def test_installation_from_git_fails_over(image):
         sh(lab, "bob", ALL_START)
 
 
-def test_links_of_an_earlier_release_survive_the_update(image):
+def test_installation_has_the_files_of_make_install_and_can_be_undone(image):
     with without_package() as lab:
-        install(lab, "alice", AS_IN_ITS_MANUAL, package.sources_of(RELEASE))
-        assert sh(lab, "alice", "mailha --version").split() == ["mailha", "0.2.0"]
-
-        # The command of that manual. Without an index, lxml cannot be reinstalled.
-        install(lab, "alice", "/opt/mailha/bin/pip install --force-reinstall --no-deps ~/mailha")
+        install(lab, "alice", "/opt/mailha/bin/pip install /root/mailha")
+        sh(lab, "alice", "/opt/mailha/bin/mailha install")
         current = sh(lab, "alice", "/opt/mailha/bin/python -c 'import mailha; "
                                    "print(mailha.__version__)'")
-        assert sh(lab, "alice", ALL_START).split() == ["mailha", *current.split()]
-
-        sh(lab, "alice", "mailha install")
         install(lab, "alice", "make -s -C /root/mailha install DESTDIR=/root/made")
         assert sh(lab, "alice", f"cd /root/made; {FILES}") == sh(lab, "alice", f"cd /; {FILES}")
         assert sh(lab, "alice", ALL_START).split() == ["mailha", *current.split()]

@@ -79,20 +79,14 @@ def install(machine: Machine, sources: dict[Path, Path]) -> None:
     """Copy the files, and delete those of an earlier version. Raises errors.Failed."""
     try:
         # A monitor may run at any moment, and a new agent needs the new modules.
-        _copy(machine, sources, MODULES, MODULES)
+        _copy(machine, sources, MODULES)
         # An interrupted upgrade of the packages would keep the previous library in use.
         Path(f"{MODULES}.previous/in-use").unlink(missing_ok=True)
-        for link in filter(Path.is_symlink, (AGENTS, DOCUMENTS)):       # see _remove_old_links
-            copy = link.with_name(f".{link.name}.new")
-            _copy(machine, sources, link, copy)
-            link.unlink()
-            copy.rename(link)
-        _copy(machine, sources, USR, USR)
+        _copy(machine, sources, USR)
         if not NEEDRESTART.exists():
             _copy_file(machine, DOCUMENTS / "examples/nodes/needrestart.conf", NEEDRESTART)
         for directory in (MODULES, AGENTS, DOCUMENTS):
             _delete_others(directory, sources)
-        _remove_old_links(sources)
         compileall.compile_dir(MODULES, quiet=1, force=True)
     except OSError as error:
         raise errors.Failed(f"cannot install {error.filename}: {error.strerror}",
@@ -104,24 +98,21 @@ def uninstall(machine: Machine, sources: dict[Path, Path]) -> None:
     """Delete the files. Configuration and state stay. Raises errors.Failed."""
     try:
         for directory in (AGENTS, MODULES, DOCUMENTS, Path("/run/mailha")):
-            if directory.is_symlink():
-                directory.unlink()
-            elif directory.exists():
+            if directory.exists():
                 shutil.rmtree(directory)
         for destination in sources:
             destination.unlink(missing_ok=True)
-        _remove_old_links(sources)
     except OSError as error:
         raise errors.Failed(f"cannot delete {error.filename}: {error.strerror}",
                             remedy="correct this, and repeat the command") from None
     _reload_systemd(machine)
 
 
-def _copy(machine: Machine, sources: dict[Path, Path], directory: Path, target: Path) -> None:
-    """Copy the files that belong in a directory to the target."""
+def _copy(machine: Machine, sources: dict[Path, Path], directory: Path) -> None:
+    """Copy the files that belong in a directory."""
     for destination, source in sources.items():
         if destination.is_relative_to(directory):
-            _copy_file(machine, source, target / destination.relative_to(directory))
+            _copy_file(machine, source, destination)
 
 
 def _copy_file(machine: Machine, source: Path, destination: Path) -> None:
@@ -146,24 +137,6 @@ def _delete_others(directory: Path, sources: dict[Path, Path]) -> None:
                 path.unlink()
         elif not any(path.iterdir()):
             path.rmdir()
-
-
-def _remove_old_links(sources: dict[Path, Path]) -> None:
-    """Remove the links to units and manual pages that the manual up to 0.2 prescribed.
-
-    They would hide the copies. The links that enable a unit are pointed to its copy.
-    """
-    configured_units = Path("/etc/systemd/system")
-    for destination, source in sources.items():
-        links = [Path("/usr/local", destination.relative_to(USR))]
-        if destination.parent == UNITS:
-            links += [configured_units / source.name, *configured_units.glob(f"*/{source.name}")]
-        for link in links:
-            if link.is_symlink() and link.resolve() == source.resolve() and link != source:
-                is_enabled_unit = link.parent.parent == configured_units
-                link.unlink()
-                if is_enabled_unit and destination.exists():
-                    link.symlink_to(destination)
 
 
 def _reload_systemd(machine: Machine) -> None:
