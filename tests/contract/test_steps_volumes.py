@@ -14,7 +14,6 @@ from mailha.site.hardware.disks import drbd_volume
 from mailha.site.render import render
 from mailha.steps import corosync, disk, drbd, volumes
 from mailha.steps.state import MOVED
-from mailha.tasks.setup import move
 from mailha.tasks.setup.disk_questions import DiskQuestions
 from mailha.tasks.setup.steps import sbd
 
@@ -71,15 +70,6 @@ def test_message_that_a_server_without_agent_does_not_flush_survives_a_power_cut
     alice.sh(f"mount -o {options} /dev/san /mnt; mkdir /mnt/tmp /mnt/cur; sync -f /mnt")
     alice.sh(f"echo message >/mnt/tmp/1; mv /mnt/tmp/1 /mnt/cur/1; {POWER_CUT}; umount /mnt")
     assert alice.sh("mount /dev/san /mnt; cat /mnt/cur/1; umount /mnt") == "message"
-
-
-def test_copy_of_an_unfinished_setup_of_an_earlier_release_is_reused(machines):
-    step = format_step(machines)
-    put_file(machines.alice, "/dev/san")
-    machines.alice.write(move.LOG)
-    assert step.done()
-    machines.alice.sh(f"touch -d yesterday {move.LOG}")
-    assert not step.done()
 
 
 def test_drbd_finds_its_disk_on_a_machine_with_a_full_host_name(machines):

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import itertools
-import json
 
 import pytest
 from fake_pair import disks, interrupted, serving_pair
@@ -164,13 +163,3 @@ def test_size_is_not_added_twice_after_a_reboot_before_any_change():
         assert pair.run(ADD, on="bob").code == 0, pair.result
         assert sizes(pair, "/dev/drbd0") == (120, 120, 120)
     assert position > 6
-
-
-@pytest.mark.parametrize("node", ["alice", "bob"])
-def test_addition_of_release_1_1_is_not_repeated(node):
-    pair = with_larger_local_disks()
-    addition = {"place": PLACE, "amount": 20 * G, "base": 80 * G}
-    pair.alice.write("/var/lib/mailha/grow.json", json.dumps(addition))
-    assert "has already added 20 GiB" in pair.run(ADD, on=node).out
-    pair.run(ADD, on=node)
-    assert sizes(pair, "/dev/drbd0") == (120, 120, 120)

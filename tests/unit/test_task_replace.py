@@ -176,14 +176,6 @@ def test_old_machine_is_unpaired_before_the_new_one_joins():
     assert pair.alice.files.exists(peer_file)
 
 
-def test_final_waits_of_release_1_1_are_continued():
-    pair = serving_pair()
-    record = '{"arguments": ["replace", "bob"], "is_done": false, "error": ""}'
-    pair.alice.write("/run/mailha/task/record.json", record)
-    assert pair.run(REPLACE).code == 0 and "The new bob has joined" in pair.result.out
-    assert "bob is online" in pair.run(REPLACE).err
-
-
 def test_final_waits_are_continued_after_another_task():
     pair = with_new_machine(serving_pair())
     pair.at_moment = lambda kind, text: text.startswith("after FinishReplacement") and kill(pair)

@@ -175,11 +175,3 @@ def test_failed_switchover_of_a_conversion_is_not_skipped_by_the_next_run(again_
     assert code == 0 and "bob: test a switchover" in out
     for name in ("alice", "bob"):
         assert pair.run(line, on=name).code == 0 and pair.cluster.active == "bob"
-
-
-def test_untested_conversion_of_release_1_1_gets_its_switchover():
-    pair = serving_pair(recipient="")
-    for machine in (pair.alice, pair.bob):
-        machine.write("/var/lib/mailha/setup/untested-conversion", "")
-    for name in ("alice", "bob"):
-        assert pair.run("setup --yes", on=name).code == 0 and pair.cluster.active == "bob"

@@ -7,12 +7,9 @@ label, a device name or a mount point may later stand for other data.
 
 from __future__ import annotations
 
-import calendar
-import re
-import time
 
 from mailha.pair.node import Node
-from mailha.pair.paths import DIRECTORY, KEY
+from mailha.pair.paths import DIRECTORY
 from mailha.site.hardware.disks import probe_tag
 from mailha.steps import blocks
 
@@ -58,20 +55,4 @@ def directory(node: Node, path: str) -> str:
 
 def owns_file_system(node: Node, device: str) -> bool:
     """Return True if the unfinished setup has created a file system, or has found it empty."""
-    return has(node, file_system(node, device)) or _is_from_earlier_release(node, device)
-
-
-def _is_from_earlier_release(node: Node, device: str) -> bool:
-    """Return True if the unfinished setup of an earlier release has created a file system.
-
-    That release kept no record. It formatted between creating its key and its first copy.
-    """
-    log = f"{DIRECTORY}/move.log"
-    if node.exists(PROOFS) or not node.exists(KEY) or not node.exists(log):
-        return False
-    superblock = node.attempt(["env", "TZ=UTC", "dumpe2fs", "-h", device]).stdout
-    created = re.search(r"^Filesystem created: *(.+)", superblock, re.MULTILINE)
-    if created is None:
-        return False  # it is not ext4
-    earliest, latest = map(int, node.run(["stat", "-c", "%Y", KEY, log]).split())
-    return earliest <= calendar.timegm(time.strptime(created[1])) <= latest
+    return has(node, file_system(node, device))

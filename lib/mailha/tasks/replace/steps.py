@@ -368,7 +368,7 @@ class FinishReplacement(Step):
     def apply(self) -> None:
         """Remove the record and the key."""
         entry = unfinished.replacement(self._pair.site.standby)
-        unfinished.note([self.node], entry, f"{time.time():.0f}")
+        unfinished.note(self.node, entry, f"{time.time():.0f}")
         self.node.remove(RECORD)
         self.node.run(["sync", DIRECTORY])
         remove_keys(self._pair.nodes)

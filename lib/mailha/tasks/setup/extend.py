@@ -102,7 +102,7 @@ def _additions(extension: Extension, repairs: Sequence[Step]) -> list[Step]:
         result.append(AddClientResources(pair))
     result += [adoption.SyncWholeSite(pair), config_sync.PushConfiguration(pair)]
     result.append(AddNamedPaths(pair))
-    if extension.converts or unfinished.read(pair.nodes, unfinished.CONVERSION):
+    if extension.converts or unfinished.read(active, unfinished.CONVERSION):
         result.append(adoption.SwitchoverTest(pair))
     return result
 

@@ -68,9 +68,6 @@ LOG = f"{DIRECTORY}/move.log"
 CAUSE = f"{DIRECTORY}/cause"
 """The file that records why the last migration failed."""
 
-OLD_RELEASE_PLAN = f"{DIRECTORY}/move"
-"""The plan of a migration that an earlier release has started."""
-
 UNIT_TEXT = f"""\
 # Made by 'mailha setup', and removed when the move has ended.
 [Unit]
@@ -228,11 +225,6 @@ def begin(original: Node, plan: MigrationPlan, *, debug: bool) -> None:
 
 def is_in_progress(node: Node) -> bool:
     """Return True if the site of a node is being migrated. Raises errors.Failed."""
-    if node.exists(OLD_RELEASE_PLAN):
-        raise errors.Failed(
-            f"an earlier release of mailha has started to migrate the mail on {node.name}",
-            remedy="install that release again, and run 'mailha setup' to finish the migration",
-        )
     return node.exists(PLAN)
 
 

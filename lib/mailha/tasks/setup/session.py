@@ -354,7 +354,7 @@ class Setup:
         if network_questions.is_declined(self._questions):
             repairs = [item for item in work.repairs if item.kind != catalog.FIREWALL_DIFFERS]
             work = work._replace(repairs=repairs)
-        is_untested = unfinished.read([self._here], unfinished.CONVERSION)
+        is_untested = unfinished.read(self._here, unfinished.CONVERSION)
         if is_untested or running_pair.has_new_overrides(self._questions, site):
             return work._replace(extends=True)
         return work

@@ -81,7 +81,7 @@ def is_mariadb(resource: Resource) -> bool:
 def place(machine: Machine, services: Collection[str], lost_at: float | None) -> None:
     """Keep resources stopped on both nodes until release()."""
     node = local(machine)
-    unfinished.note([node], LOST_AT, "unknown" if lost_at is None else f"{lost_at:.0f}")
+    unfinished.note(node, LOST_AT, "unknown" if lost_at is None else f"{lost_at:.0f}")
     Cluster(node).add_constraint(layout.restore_ban(services, TAKEOVER_HOLD))
 
 
@@ -89,12 +89,12 @@ def release(machine: Machine) -> None:
     """Let Pacemaker start the services."""
     node = local(machine)
     Cluster(node).delete("rsc_location", TAKEOVER_HOLD)
-    unfinished.forget([node], LOST_AT)
+    unfinished.forget(node, LOST_AT)
 
 
 def age(machine: Machine) -> float:
     """Return for how many seconds the other node may have served alone."""
-    lost_at = unfinished.read([local(machine)], LOST_AT)
+    lost_at = unfinished.read(local(machine), LOST_AT)
     return machine.clock.wall() - int(lost_at) if lost_at.isdecimal() else UNKNOWN_AGE
 
 

@@ -355,7 +355,6 @@ class SyncWholeSite(Step):
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
-        self._nodes = pair.nodes
         self._resource = pair.site.sync
         self._cluster = Cluster(pair.active)
 
@@ -366,7 +365,7 @@ class SyncWholeSite(Step):
     def apply(self) -> None:
         """Change the parameter. config-sync applies it without a restart of the mail services."""
         # With this parameter the pair counts as converted, but SwitchoverTest is still to come.
-        unfinished.note(self._nodes, unfinished.CONVERSION, unfinished.UNTESTED)
+        unfinished.note(self.node, unfinished.CONVERSION, unfinished.UNTESTED)
         self._cluster.resource(
             self._resource, "--set-parameter", "profile", "--parameter-value", "site"
         )
@@ -390,4 +389,4 @@ class SwitchoverTest(cluster.Switchover):
             raise errors.Failed(
                 f"{error}. {self._pair.active.name} is the active node again"
             ) from None
-        unfinished.forget(self._pair.nodes, unfinished.CONVERSION)
+        unfinished.forget(self.node, unfinished.CONVERSION)
