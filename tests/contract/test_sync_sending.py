@@ -316,17 +316,17 @@ def test_refused_file_is_no_longer_reported_once_it_is_excluded(nodes: Nodes) ->
     assert nodes.verdict() == (0, "")
 
 
-def test_nothing_is_sent_to_release_0_1_0(nodes: Nodes, monkeypatch: pytest.MonkeyPatch,
-                                          tmp_path: Path) -> None:
+def test_nothing_is_sent_to_another_protocol(nodes: Nodes, monkeypatch: pytest.MonkeyPatch,
+                                             tmp_path: Path) -> None:
     banner = tmp_path / "banner"
-    banner.write_bytes(protocol.PREAMBLE + b'\x01\x00\x00\x00\x13{"release":"0.1.0"}')
+    banner.write_bytes(protocol.BANNER_PREFIX + b'\x01\x00\x00\x00\x13{"release":"9.0.0"}')
     monkeypatch.setattr(link, "command", lambda peer, shared="": [
         "/bin/sh", "-c", f"cat {banner}", "ssh"])
     nodes.start()
     nodes.until(lambda: nodes.peer()["state"] == "refused")
     code, reason = nodes.verdict()
     assert code == errors.DEGRADED and "upgrade mailha on the node with the older release" in reason
-    assert reason.startswith(f"bob has mailha 0.1.0 and {os.uname().nodename} has {__version__}")
+    assert reason.startswith(f"bob has mailha 9.0.0 and {os.uname().nodename} has {__version__}")
 
 
 def set_reply(monkeypatch: pytest.MonkeyPatch, reply: object) -> None:

@@ -38,7 +38,7 @@ def node(name: str) -> FakeMachine:
     machine.files.put("/etc/ssh/ssh_host_ed25519_key.pub",
                       f"{public_key('host ' + name)} root@{name}\n".encode())
     machine.children.answer(["crm_node", "--name"], stdout=f"{name}\n".encode())
-    machine.children.answer([ssh.PROGRAM], stdout=protocol.PREAMBLE)
+    machine.children.answer([ssh.PROGRAM], stdout=protocol.BANNER_PREFIX)
     machine.children.answer(["getent"], stdout=b"192.0.2.1 STREAM alice\n")
     return machine
 

@@ -26,15 +26,15 @@ REQUEST = SyncRequest(RESOURCE, "alice", Selection(["/etc"]),
                       entries={"/etc/a": SyncEntry("/etc/a", "file", 0o644, "root", "root")})
 
 
-def test_request_has_only_the_members_that_release_0_2_0_accepts():
+def test_request_has_the_members_that_release_1_5_reads():
     message = REQUEST.to_message()
-    assert set(message) == set("resource node selection generation session patterns packages "
+    assert set(message) >= set("resource node selection generation session patterns packages "
                                "services sysctl needed force whole entries unknown".split())
     assert set(message["entries"][0]) == set(
         "path kind mode owner group digest target size attributes".split())
 
 
-def test_reply_has_the_members_that_release_0_2_0_reads(tmp_path):
+def test_reply_has_the_members_that_release_1_5_reads(tmp_path):
     reply = replicate(SyncNode(tmp_path / "alice"), SyncNode(tmp_path / "bob"))
     assert set(reply) >= set("session differing wanted due problems conflicts unsent waiting "
                              "crowded missing".split())
@@ -89,10 +89,10 @@ def test_unknown_request_error_names_both_releases(tmp_path, monkeypatch, words,
 def test_unknown_remote_command_error_names_both_releases(tmp_path, monkeypatch, code):
     node = SyncNode(tmp_path)
     peers.write(node.machine, peers.Peer("bob", "192.0.2.2"))
-    node.write("/banner", protocol.PREAMBLE.decode() + '{"release":"0.1.0"}')
+    node.write("/banner", protocol.BANNER_PREFIX.decode() + '{"release":"9.0.0"}')
     monkeypatch.setattr(ssh, "PROGRAM", "/bin/sh")
     monkeypatch.setattr(ssh, "ROOT_LOGIN", ["false"])
     monkeypatch.setattr(ssh, "command", lambda peer: [
         "/bin/sh", "-c", f"cat {tmp_path}/banner; exit {code}"])
-    with pytest.raises(ChildFailed, match=f"bob has mailha 0.1.0 and {HERE}"):
+    with pytest.raises(ChildFailed, match=f"bob has mailha 9.0.0 and {HERE}"):
         list(ssh.run_remote(node.machine, "bob", ssh.FACTS, 60))

@@ -135,13 +135,6 @@ def test_difference_is_reported_and_repaired(pair, name, change):
     assert pair.alice.read(RELAY).startswith("# edited") and pair.cluster.active == "alice"
 
 
-def test_client_resources_wait_until_both_nodes_have_the_agent(pair):
-    remove_client_resources(pair, upgraded=["alice"])
-    result = pair.run(SETUP)
-    assert result.code == 0 and "upgrade mailha there" in " ".join(result.out.split())
-    assert "clients" in finding_names(pair)
-
-
 def test_resumed_setup_repairs_too(pair):
     pair.alice.write(MAIN_CF, "biff = no\n")
     with pair.alice.process():

@@ -23,7 +23,7 @@ from mailha.node.machine import Machine
 from mailha.peering import peers
 from mailha.sync import needed
 from mailha.sync.comparing import FOREIGN, NEWER, WITHHELD
-from mailha.sync.kept import (CONFLICT, DESCRIPTIONS, NEEDS_REVIEW, REVIEW_COMMAND, format_time,
+from mailha.sync.kept import (DESCRIPTIONS, NEEDS_REVIEW, REVIEW_COMMAND, format_time,
                               review_advice)
 from mailha.sync.outdated import Outdated
 from mailha.sync.settings import SyncPlaces
@@ -158,8 +158,6 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], limit: i
 def describe(difference: Mapping[str, str]) -> str:
     """Describe how a path differs on a peer; see mailha.sync.comparing."""
     state = difference.get("known", "")
-    if state == "changed":          # earlier releases use this word for CONFLICT
-        state = CONFLICT
     if state in (WITHHELD, NEWER):
         return difference.get("reason", difference["why"])
     if state == FOREIGN:

@@ -6,8 +6,6 @@ nodes run different releases, so these rules apply as long as PROTOCOL stays the
 
 * No member of a reply may be removed or change its meaning. New members go in OPTIONAL_LISTS.
 * Unknown members are ignored, both in requests and in replies.
-* No member may be added to a request, because release 0.2.0, unlike later ones, refuses unknown
-  members there. Members may be added to the "selection" object inside the request.
 
 Any other change needs a new PROTOCOL.
 """
@@ -33,14 +31,11 @@ COMMAND_PREFIX = ["mailha", "sync", str(PROTOCOL)]
 REPLY_PREFIX = f"mailha-sync-{PROTOCOL} "
 """The prefix of the line that contains the peer's reply."""
 
-OLD_REQUEST = "mailha sync receive"
-"""The request that release 0.1.0 sends. Every release answers it, so it can test a connection."""
+PROBE_REQUEST = "mailha sync receive"
+"""A request that tests the connection. The peer replies with its banner."""
 
-PREAMBLE = b"\0mailha-sync\0"
-"""The prefix with which every release replies to an unknown request; see banner()."""
-
-UNNAMED_RELEASE = "0.2.0"
-"""The only release with this protocol whose replies do not contain the release number."""
+BANNER_PREFIX = b"\0mailha-sync\0"
+"""The first bytes of the reply to an unknown request; see banner()."""
 
 UPGRADE_REMEDY = "upgrade mailha on the node with the older release"
 
@@ -63,7 +58,7 @@ wanted: the files that the sender must still send.
 due: the commands (hooks) that the receiver has yet to run.
 skipped: the files of the sender's operating system that the receiver ignores.
 problems: the paths that the receiver could not change.
-revision: that of the receiver's manifest. Earlier releases do not send it.
+revision: that of the receiver's manifest.
 """
 APPLIED_ALL: Members = {**APPLIED, "conflicts": int, "unsent": int, "waiting": [str],
                         "crowded": str, "missing": [str]}
@@ -83,8 +78,8 @@ UNSENT_REQUEST: Members = {"node": str, "peer": str, "generation": int, "session
 _REFUSED: Members = {"refused": str, "reason": str, "remedy": str}
 _ERROR: Members = {"error": str, "remedy": str}
 
-OPTIONAL_LISTS = ("digests", "skipped", "waiting")
-"""List members that earlier releases do not send. A missing list is treated as empty."""
+OPTIONAL_LISTS = ("digests", "skipped")
+"""List members that a reply may lack. A missing list is treated as empty."""
 
 
 class Refused(errors.Failed):
@@ -122,7 +117,7 @@ def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
         answer = dict(json.loads(zlib.decompress(base64.b64decode(line[len(REPLY_PREFIX):]))))
     except (ValueError, TypeError, zlib.error):
         raise _not_understood(node, "", "cannot be read") from None
-    release = errors.printable(str(answer.get("release", UNNAMED_RELEASE))[:40])
+    release = errors.printable(str(answer.get("release", ""))[:40])
     expected = _REFUSED if "refused" in answer else _ERROR if "error" in answer else members
     for name, kind in expected.items():
         if name in OPTIONAL_LISTS:
@@ -143,15 +138,15 @@ def known_members(names: Iterable[str], message: Mapping[str, Any]) -> dict[str,
 
 
 def banner() -> bytes:
-    """Return the banner: the reply to an unknown request, in the format of release 0.1.0."""
+    """Return the banner: the reply to an unknown request. It names this node's release."""
     body = json.dumps({"type": "hello", "oldest": PROTOCOL, "newest": PROTOCOL, "boot": "",
                        "release": mailha.__version__, "node": os.uname().nodename}).encode()
-    return PREAMBLE + struct.pack(">BI", 1, len(body)) + body
+    return BANNER_PREFIX + struct.pack(">BI", 1, len(body)) + body
 
 
 def unsupported_request_error(node: str, output: bytes) -> Refused | None:
     """Return the error for a node that replied with its banner, or None for any other output."""
-    if PREAMBLE not in output:
+    if BANNER_PREFIX not in output:
         return None
     match = re.search(rb'"release": ?"([\w.+~-]{1,40})"', output)
     return Refused(f"{_releases(node, match[1].decode() if match else '')}, and {node} does not "

@@ -3,8 +3,7 @@
 
 A request is one line of JSON with the key "do". The reply is one line of JSON that contains either
 "done", or "error" and "remedy". The exception is "monitor", whose reply is a code and a reason in
-plain text, as in release 0.1.0. An update does not restart the sender, so a new client may talk to
-a sender from that release. Such a sender also sends progress lines, which query() skips.
+plain text. An update does not restart the sender, so a client may talk to one of another release.
 """
 
 from __future__ import annotations
@@ -108,8 +107,7 @@ def query(machine: Machine, resource: str, request: Mapping[str, Any], timeout: 
         answer: dict[str, Any] = json.loads(line)
         if "error" in answer:
             raise errors.Failed(str(answer["error"]), remedy=str(answer.get("remedy", "")))
-        if answer.get("done") is True:
-            return answer
+        return answer
     raise NoSender(f"the sender of {resource} has just exited")
 
 

@@ -36,7 +36,8 @@ from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.peering import peers, protocol
 from mailha.peering.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
-from mailha.peering.protocol import COMMAND_PREFIX, OLD_REQUEST, PREAMBLE, REPLY_PREFIX, Members
+from mailha.peering.protocol import (BANNER_PREFIX, COMMAND_PREFIX, PROBE_REQUEST, REPLY_PREFIX,
+                                     Members)
 from mailha.peering.ssh import CONNECT_TIMEOUT, USER, close_shared, command
 from mailha.sync.manifest import Manifest
 from mailha.sync.scanning import EVERYTHING, Scan, SyncEntry
@@ -63,7 +64,7 @@ ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C", "HOME": "
 HIGHEST_GENERATION = 2 ** 53
 
 _IN_SELECTION = ("revision", "base", "base_accounts", "local_links")
-"""The members of a request that travel in its "selection", where every release allows new ones."""
+"""The members of a request that travel in its "selection", where the peer expects them."""
 
 
 @dataclass
@@ -115,8 +116,6 @@ class SyncRequest:
     def to_message(self) -> dict[str, Any]:
         """Return the request as a JSON object."""
         members = dict(vars(self))
-        if not self.is_catch_up:
-            del members["is_catch_up"]      # release 0.2.0 refuses unknown members
         selection = self.selection.to_message()
         for name in _IN_SELECTION:
             if value := members.pop(name):
@@ -287,9 +286,9 @@ class PeerLink:
     def probe(self) -> errors.Failed | None:
         """Test the connection with a request that all releases answer. Return the error or None."""
         result = self._machine.children.run(
-            [*command(self.peer), self.peer.node, OLD_REQUEST], timeout=3 * CONNECT_TIMEOUT,
+            [*command(self.peer), self.peer.node, PROBE_REQUEST], timeout=3 * CONNECT_TIMEOUT,
             environment=ENVIRONMENT, accept=range(256))
-        if PREAMBLE in result.stdout:
+        if BANNER_PREFIX in result.stdout:
             return None
         return self._login_error(result)
 

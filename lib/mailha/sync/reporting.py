@@ -146,10 +146,8 @@ class SyncReport:
         if replica.crowded:
             messages.append(f"{node}: {replica.crowded}")
         if replica.conflicts or replica.set_aside:
-            # A peer with an earlier release reports only the number of copies, without their paths.
-            path_list = f": {_format_paths(replica.waiting)}" if replica.waiting else ""
-            messages.append(f"{node} keeps copies of locally changed files{path_list}; run "
-                            f"'{REVIEW_COMMAND}' on {node}")
+            messages.append(f"{node} keeps copies of locally changed files: "
+                            f"{_format_paths(replica.waiting)}; run '{REVIEW_COMMAND}' on {node}")
         if replica.set_aside:
             messages.append(OVERWRITTEN)
         return messages
@@ -159,7 +157,7 @@ class SyncReport:
         return f"{path} (used by {user})" if user else path
 
     def _monitor(self, request: Mapping[str, Any]) -> str:
-        """Report the result of the last comparison, in the plain text format of release 0.1.0.
+        """Report the result of the last comparison, as an exit code and a reason in plain text.
 
         An unreachable peer is retried first, because it may be up again.
         """

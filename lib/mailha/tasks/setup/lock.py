@@ -70,7 +70,7 @@ def held(machine: Machine) -> Iterator[None]:
 
 def require_none_on(other: Node) -> None:
     """Raise AlreadyRunning if setup is running on the other machine."""
-    with contextlib.suppress(CommandFailed):        # an earlier release has no lock
+    with contextlib.suppress(CommandFailed):  # preflight reports a missing or different mailha
         if (pid := other.call(_holder)) is not None:
             raise AlreadyRunning(other.name, pid)
 

@@ -140,8 +140,6 @@ class RequireModules(Step):
         try:
             problems = self.node.call(kernel_modules.boot_problems)
         except CommandFailed as error:
-            if "not a valid request" in error.reason:
-                return  # mailha 1.1 does not know it
             problems = {
                 f"its modules cannot be checked ({error.reason})": "correct that, or add "
                 f"--ignore {catalog.MODULE_MISSING.name}"

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from mailha.check.clients import has_resources, holds_too_early
 from mailha.cluster.cib import Cib, all_resources
-from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.services.clients import CLIENTS_AGENT
 from mailha.services.contents import SERVICES
@@ -32,12 +31,9 @@ class AddClientResources(Step):
         running = Cluster(self.node).configuration()
         return has_resources(running) and not holds_too_early(running)
 
-    def apply(self) -> str:
-        """Add them. If a node has an earlier release, warn, so that other repairs continue."""
-        try:
-            cluster.require_agents(self._nodes, [CLIENTS_AGENT])
-        except errors.Failed as error:
-            return f"warning: {error.reason}; upgrade mailha there, and run 'mailha setup' again"
+    def apply(self) -> None:
+        """Add them. Raises errors.Failed if a node lacks their agent."""
+        cluster.require_agents(self._nodes, [CLIENTS_AGENT])
         patch = Patch(old=cluster.is_old_pacemaker(self.node))
         running = Cluster(self.node).configuration()
         site = model.read(self.node)  # an earlier step may have added the MTA
@@ -50,7 +46,6 @@ class AddClientResources(Step):
             if order is not None and order.get("kind") == "Optional":  # as setup has made it
                 render.order_mta(patch, site, missing_settings.postfix_runs_commands(self.node))
         cluster.ApplyPatch(self.node, self.title, lambda: patch).apply()
-        return ""
 
 
 def _has_own_filter(running: Cib, site: Site) -> bool:
