@@ -20,7 +20,7 @@ from mailha.steps import homes, volumes
 from mailha.steps.state import MOVED
 from mailha.tasks.setup import repair
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
-from mailha.tasks.setup.steps import data, holders, returning, single, transfer
+from mailha.tasks.setup.steps import data, holders, single, transfer
 
 MESSAGE = "/var/vmail/anna/new/1"
 SITE_MOUNTS = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mounts {AGENTS}/site-mounts"
@@ -180,28 +180,6 @@ def test_rename_keeps_earlier_originals_and_check_reports_later_writes(machines,
     assert findings() == [("site-old-copy", "note")]
     alice.write("/var/vmail.before-mailha/anna/new/2")
     assert findings() == [("site-old-copy", "warning")]
-
-
-def test_system_directory_returns_to_both_nodes_and_the_monitor_stays_content(machines):
-    (alice, bob), store = machines.hosts, "/var/lib/selinux"
-    alice.write(f"{store}/policy", "new")
-    bob.write(f"{store}/own", "of bob")
-    pair = formatted(machines, ["/var/vmail", store])
-    first_copy(pair)
-    alice.write(f"{store}/policy", "old")
-    alice.write(contents.FILE, pair.site.contents.to_json())
-    agent = SITE_MOUNTS.replace("=mounts", f"={pair.site.contents.resource('mounts')}")
-    alice.sh(f"mount /dev/san {MOUNT_POINT}; {agent} start")
-    step = returning.ReturnDirectory(pair, store)
-    with alice.running(f"cd {store}"), pytest.raises(errors.Failed, match="stop what uses"):
-        step.apply()
-    assert not step.done()
-    step.apply()
-    alice.sh(f"{agent} monitor; {agent} stop; umount {MOUNT_POINT}")
-    for host, replaced in ((alice, "old"), (bob, "of bob")):
-        assert host.sh(f"cat {store}/*") == "new"
-        assert host.sh(f"cat {store}.*.before-mailha/*") == replaced
-        assert store not in host.read(contents.FILE)
 
 
 def test_keys_of_the_standby_are_copied_without_following_links(machines):

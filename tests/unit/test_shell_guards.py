@@ -14,7 +14,7 @@ from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.site.hardware import devices
 from mailha.steps import address_unit, apt, disk, watchdog
 from mailha.tasks.setup import move
-from mailha.tasks.setup.steps import postfix, rehearsal, returning, sbd, single, transfer
+from mailha.tasks.setup.steps import postfix, rehearsal, sbd, single, transfer
 from mailha.tasks.update import installing
 
 RECORDED = "act apt-mark dpkg edit mount postsuper rsync sbd sync systemctl umount".split()
@@ -85,12 +85,6 @@ def test_original_queue_is_not_emptied_through_a_link(sh):
     (sh.top / "disk/link").symlink_to(sh.top / "disk2")
     assert sh.run(transfer.EMPTY_QUEUES, "disk", "/*/active") == 0
     assert original.exists() and not copy.exists()
-
-
-def test_nothing_is_copied_into_a_mount_that_has_stayed(sh):
-    assert sh.run(returning.COPY_UNDER_MOUNT, "to", "from") == 0 and "rsync from to/" in sh.calls
-    sh.program("umount", "exit 32")
-    assert sh.run(returning.COPY_UNDER_MOUNT, "to", "from") != 0 and len(sh.calls) == 1
 
 
 @pytest.mark.parametrize("failing", ["mount", "umount", ""])

@@ -31,7 +31,6 @@ from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks import unit
 from mailha.tasks.setup import move, new_pair, undo, watchdog
 from mailha.tasks.setup.steps.adoption import MAIL
-from mailha.tasks.setup.steps.returning import ReturnDirectory
 
 pytestmark = pytest.mark.all
 
@@ -198,13 +197,6 @@ def test_upgrade_to_a_new_release_checks_the_pair_again(event, reason):
     pair = offer_next_release(serving_pair())
     pair.in_background(pair.bob, lambda: event(pair))
     assert reason in pair.run("update --release --yes").err and not pair.applied
-
-
-def test_directory_does_not_return_from_a_disk_that_has_moved():
-    pair = serving_pair()
-    fail_over(pair)
-    with pytest.raises(errors.Failed, match="no longer mounted"), pair.nodes() as nodes:
-        ReturnDirectory(model.Pair(pair.site, *nodes), min(pair.site.contents.mounts)).apply()
 
 
 def test_mail_directory_is_not_exchanged_under_a_running_server():

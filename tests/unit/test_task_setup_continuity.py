@@ -9,7 +9,7 @@ from test_task_setup_move import run_move, single_server
 from test_task_setup_running import set_up
 
 from mailha.check.site import SiteFacts
-from mailha.services import contents, guards, records
+from mailha.services import contents, records
 from mailha.services.contents import SERVICES, SiteUnit
 from mailha.site.agents import unstarted
 from mailha.tasks.setup import move
@@ -83,15 +83,15 @@ def test_service_of_the_machine_that_stops_with_the_site_is_started_again(monkey
 
 
 @pytest.mark.all
-def test_firewall_that_release_1_1_has_switched_off_is_found_and_repaired():
+def test_stopped_firewall_is_found_and_started():
     name = "bm-iptables.service"
 
     def damaged():
         pair = serving_pair(recipient="")
         listed = pair.site.contents
         listed = listed._replace(
-            units=[*listed.units, SiteUnit(name, "", oneshot=True)],
-            guarded={**listed.guarded, name: "bluemind_services"},
+            units=[*listed.units, SiteUnit(name, SERVICES, oneshot=True)],
+            guarded={**listed.guarded, name: listed.resource(SERVICES)},
         )
         for machine in (pair.alice, pair.bob):
             machine.add_unit(name)
@@ -103,8 +103,17 @@ def test_firewall_that_release_1_1_has_switched_off_is_found_and_repaired():
 
     for pair in set_up(damaged, ""):
         listed = contents.read(pair.bob)
-        assert name in [unit.name for unit in listed.of_part(SERVICES)]
-        assert guards.owner(pair.bob, name) == listed.resource(SERVICES)
         assert unstarted.find(pair.alice, listed) == []
         pair.alice.systemd.stop(name)
         assert unstarted.find(pair.alice, listed) == [name]
+
+
+def test_running_unit_is_found_if_the_agent_of_its_resource_would_not_start_it():
+    name, pair = "bm-iptables.service", serving_pair(recipient="")
+    listed = pair.site.contents._replace(
+        units=[SiteUnit(name, "", oneshot=True)], guarded={name: "bluemind_services"}
+    )
+    pair.alice.add_unit(name)
+    pair.alice.systemd.start(name)
+    pair.alice.write(records.path_of(listed.resource(SERVICES)), "")
+    assert unstarted.find(pair.alice, listed) == [name]

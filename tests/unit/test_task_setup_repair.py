@@ -86,12 +86,12 @@ def close_parent(pair):
     pair.alice.path(directory).parent.chmod(0o700)
 
 
-def remove_client_resources(pair, upgraded=("alice", "bob")):
+def remove_client_resources(pair):
     for element in pair.cluster.cib.xpath("configuration/*/*[contains(@id, '_clients_')]"):
         element.getparent().remove(element)
     pair.cluster.place()
-    for name in upgraded:
-        pair.machines[name].write("/usr/lib/ocf/resource.d/mailha/clients", "", 0o755)
+    for machine in pair.alice, pair.bob:
+        machine.write("/usr/lib/ocf/resource.d/mailha/clients", "", 0o755)
 
 
 def remove_order_of_hold(pair):

@@ -128,24 +128,11 @@ def test_mail_server_runs_again_after_a_directory_with_messages_has_moved():
         assert not pair.cluster.cib.xpath("//nvpair[@name='target-role']")
 
 
-@pytest.mark.all
-def test_directory_of_the_system_returns_from_the_mail_disk():
-    store, source = "/var/lib/selinux", "/var/lib/mailha-disk/var/lib/selinux"
-
-    def with_moved_store():
-        pair = serving_pair(recipient="")
-        listed = pair.site.contents._replace(mounts={**pair.site.contents.mounts, store: source})
-        for machine in (pair.alice, pair.bob):
-            machine.write(contents.FILE, listed.to_json())
-        pair.alice.write(f"{source}/policy", "rules")
-        pair.alice.mount(store)
-        pair.alice.facts["site"] = SiteFacts(of_system=[store])
-        return pair
-
-    for pair in set_up(with_moved_store, "load: yes"):
-        for machine in (pair.alice, pair.bob):
-            assert machine.read(f"{store}/policy") == "rules"
-            assert contents.read(machine).mounts == pair.site.contents.mounts
+def test_directory_of_the_system_on_the_mail_disk_is_reported_with_its_remedy():
+    pair = serving_pair(recipient="")
+    pair.alice.facts["site"] = SiteFacts(of_system=["/var/lib/selinux"])
+    text = " ".join(pair.run("check").out.split())
+    assert "[site-system-data]" in text and "install mailha 1.5.0 on both nodes" in text
 
 
 @pytest.mark.all

@@ -49,7 +49,7 @@ class SiteFacts:
     gone: units that are in contents.FILE, but have been removed or masked.
     bound: services that listen on one of this node's fixed addresses.
     late_files: files that were written to *.before-mailha after the move, messages first.
-    of_system: directories of the operating system that release 1.1 has moved to the mail disk.
+    of_system: directories of the operating system that are on the mail disk.
     docker: what setup would refuse in Docker, each with its remedy.
     unmet: see mailha.check.requirements.
     installed: the version of each package; empty if that is unknown.

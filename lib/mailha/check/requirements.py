@@ -37,6 +37,7 @@ class Requirement(NamedTuple):
     read: Callable[[Machine, Contents], list[str]]
     found: str
     why: str
+    remedy: str = BY_SETUP
 
 
 def _disabled_cluster(machine: Machine, site: Contents) -> list[str]:
@@ -65,6 +66,7 @@ TABLE = (
         unstarted.find,
         "the cluster does not run {names} on {node}",
         "A part of the site is off. Without bm-iptables, BlueMind's database is open to strangers.",
+        "run 'mailha setup'; if this warning remains, run the setup of mailha 1.5.0",
     ),
     Requirement(
         catalog.CLUSTER_DISABLED,
@@ -106,7 +108,7 @@ def find_problems(
     for row in TABLE:
         if names := unmet.get(row.kind.name):
             text = row.found.format(names=join_names(names), node=node)
-            yield Finding(row.kind, row.level, text, row.why, BY_SETUP, node)
+            yield Finding(row.kind, row.level, text, row.why, row.remedy, node)
     for program in programs.TABLE:
         for setting in program.settings:
             kind, level = _BY_LOSS[setting.loss]

@@ -213,7 +213,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             yield Finding(catalog.SITE_SYSTEM_DATA, WARNING, "the mail disk holds "
                           f"{join_names(report.of_system)} of the operating system",
                           "The standby lacks this data, so HTTPS or an update may fail there.",
-                          BY_SETUP, node)
+                          "install mailha 1.5.0 on both nodes, and run its 'mailha setup'", node)
         if report.bound:
             yield Finding(catalog.SITE_ADDRESS, WARNING,
                           f"{report.bound[0]}, an address that only {node} has",

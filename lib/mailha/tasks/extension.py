@@ -15,7 +15,6 @@ from mailha.pair.node import Node
 from mailha.products.catalog import in_cluster
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.services.contents import MAILSERVER, MTA, PARTS, Contents
-from mailha.site.agents import unstarted
 from mailha.site.inventory import survey
 from mailha.site.inventory.inventory import is_named
 from mailha.site.inventory.survey import SiteSurvey
@@ -102,8 +101,7 @@ def plan_extension(
     new_contents = _keep_existing_units(before, new_contents, site_survey, gone)
     # A unit that another agent runs is not stopped, and keeps that agent's guard.
     site_resources = [before.resource(part) for part in PARTS]
-    owners = unstarted.with_correct_owners(before).guarded
-    retired = sorted(name for name in gone if owners.get(name) in site_resources)
+    retired = sorted(name for name in gone if before.guarded.get(name) in site_resources)
     if site.database is None and MARIADB.agent.name in site_survey.products:
         [database] = survey.resources(pair.active, MARIADB.agent.name, [], site_survey)
         site = replace(site, database=database)
@@ -146,7 +144,6 @@ def _keep_existing_units(
 
     A unit is dropped only if it is gone, or if it now belongs to the machine.
     """
-    before = unstarted.with_correct_owners(before)
     staying = {unit.name for unit in site_survey.inventory.staying}
     dropped = gone | staying.difference(new_contents.guarded)
     units = {unit.name: unit for unit in before.units}

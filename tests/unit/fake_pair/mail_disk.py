@@ -10,11 +10,10 @@ from fake_pair import disks
 from fake_pair.registry import failure, on, program, remote, run_unchanged, script
 
 from mailha.pair.paths import BACKUP_SUFFIX
-from mailha.tasks.setup.steps import data, returning, transfer
+from mailha.tasks.setup.steps import data, transfer
 
 run_unchanged("data.label_parents", "originals.with_mounts", "source_mounts.aliases")
-run_unchanged("disk_parents.close", "disk_parents.find", "returning.stop_monitoring")
-run_unchanged("returning.remove_barrier")
+run_unchanged("disk_parents.close", "disk_parents.find")
 
 
 @on("new")
@@ -150,12 +149,6 @@ def is_bind_mount(machine, command):
 @program("unshare", "--mount", "--propagation=private")
 def unshare(machine, command):
     return machine.execute(*command.arguments[2:])
-
-
-@script(returning.COPY_UNDER_MOUNT)
-def copy_under_mount(machine, command):
-    directory, *_, source = command.arguments
-    shutil.copytree(machine.path(source), machine.path(directory), dirs_exist_ok=True)
 
 
 @script(data.FIRST_LINE)

@@ -198,13 +198,6 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
             return
 
 
-def stop_monitoring(machine: Machine, resource: str, directory: str) -> None:
-    """Make the monitor ignore a directory that is about to be unmounted for good."""
-    sources = _recorded_mounts(machine, resource) or dict(contents.read(machine).mounts)
-    sources.pop(directory, None)
-    _record(machine, resource, sources)
-
-
 def _record(machine: Machine, resource: str, sources: Mapping[str, str]) -> None:
     machine.files.make_directory(DIRECTORY)
     machine.files.write_atomic(resource_path(DIRECTORY, resource),

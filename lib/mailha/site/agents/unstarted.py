@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The units of a running pair that should run, and that no monitor would start or report.
 
-Release 1.1 gave all units named bm-* to BlueMind's resource, whose agent runs only some of them.
+A site list may give all units named bm-* to BlueMind's resource, whose agent runs only some.
 """
 
 from __future__ import annotations
@@ -22,18 +22,9 @@ def _wrongly_claimed(site: Contents) -> list[str]:
     ]
 
 
-def with_correct_owners(site: Contents) -> Contents:
-    """Return the site list in which each wrongly claimed unit is an ordinary service."""
-    names = _wrongly_claimed(site)
-    return site._replace(
-        units=[unit._replace(part=SERVICES) if unit.name in names else unit for unit in site.units],
-        guarded={**site.guarded, **dict.fromkeys(names, site.resource(SERVICES))},
-    )
-
-
-def unwatched(site: Contents) -> list[str]:
-    """Return the listed units that are wrongly claimed, or are a product's firewall or the like."""
-    names = set(_wrongly_claimed(site))
+def prepared(site: Contents) -> list[str]:
+    """Return the listed units that prepare the machine for a product, such as its firewall."""
+    names: set[str] = set()
     for product in PRODUCTS:
         names.update(product.prepares)
     return [unit.name for unit in site.units if unit.name in names]
@@ -41,10 +32,12 @@ def unwatched(site: Contents) -> list[str]:
 
 def find(machine: Machine, site: Contents) -> list[str]:
     """On the active node, return the units that are wrongly claimed or have not been started."""
-    names = unwatched(site)
+    claimed = _wrongly_claimed(site)
+    unwatched = {*claimed, *prepared(site)}
+    names = [unit.name for unit in site.units if unit.name in unwatched]
     if not names or not records.is_active(machine, site.resource(SERVICES)):
         return []
-    claimed, result = _wrongly_claimed(site), []
+    result = []
     for name, unit in machine.systemd.units(names).items():
         is_stopped = unit.active in ("inactive", "failed") and not unit.job
         if unit.load == "loaded" and (is_stopped or name in claimed):

@@ -37,7 +37,7 @@ SYSTEM_DIRECTORIES = """
     /var/lib/ca-certificates /var/lib/sss /var/lib/tpm2-tss /var/lib/kpatch /var/lib/rhsm
     /var/lib/zypp /var/lib/YaST2 /var/lib/autoinstall /var/lib/hardware /var/lib/alternatives
 """.split()
-"""These never move, whichever package owns them. Setup returns one that release 1.1 has moved."""
+"""These never move, whichever package owns them. `mailha check` reports one on the mail disk."""
 
 SERVER_BACKUPS = ("/var/backups/bluemind",)
 """Backups that a mail server lists in its database, and restores from. They must follow it."""

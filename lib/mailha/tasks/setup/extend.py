@@ -17,7 +17,6 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.site.agents import unstarted
 from mailha.site.inventory import survey
-from mailha.site.inventory.places import SYSTEM_DIRECTORIES
 from mailha.site.render import render
 from mailha.site.render.patch import Patch
 from mailha.steps import cluster, config_sync, corosync, local_mail, units
@@ -27,24 +26,13 @@ from mailha.steps.standby import standby_steps
 from mailha.steps.step import Step
 from mailha.tasks import unfinished
 from mailha.tasks.extension import Extension
-from mailha.tasks.setup.steps import adoption, continuity, postfix, returning
+from mailha.tasks.setup.steps import adoption, continuity, postfix
 from mailha.tasks.setup.steps.adoption import Adoption
 from mailha.tasks.setup.steps.clients import AddClientResources
 
 
 def steps(extension: Extension, repairs: Sequence[Step] = ()) -> list[Step]:
     """Return the steps that extend the pair, with those of mailha.tasks.setup.repair."""
-    site = extension.pair.site
-    misplaced = [path for path in site.contents.mounts if path in SYSTEM_DIRECTORIES]
-    pair = extension.pair._replace(
-        site=replace(site, contents=returning.without(site.contents, misplaced))
-    )
-    # These come first: the standby may need such a directory to install a package.
-    returns = [returning.ReturnDirectory(pair, directory) for directory in misplaced]
-    return [*returns, *_additions(extension._replace(pair=pair), repairs)]
-
-
-def _additions(extension: Extension, repairs: Sequence[Step]) -> list[Step]:
     pair, site_survey = extension.pair, extension.survey
     site, active, new_contents = pair.site, pair.active, pair.site.contents
     is_old_pacemaker = cluster.is_old_pacemaker(active)
@@ -85,8 +73,8 @@ def _additions(extension: Extension, repairs: Sequence[Step]) -> list[Step]:
     if site.mta is None and POSTFIX.agent.name in site_survey.products:
         result.append(postfix.AddPostfix(pair))
     result += [*_disable_steps(extension), adoption.CompleteSiteList(extension)]
-    unwatched = unstarted.unwatched(extension.before)
-    if names := [name for name in unwatched if name in new_contents.guarded]:
+    prepared = unstarted.prepared(extension.before)
+    if names := [name for name in prepared if name in new_contents.guarded]:
         result.append(continuity.StartUnits(active, names))
     if is_database_new:
         result += [

@@ -27,7 +27,6 @@ EXTENDS = (
     catalog.SITE_STOPPED,
     catalog.SITE_DATA,
     catalog.SITE_FILE,
-    catalog.SITE_SYSTEM_DATA,
     catalog.PACKAGE_MISSING,
     catalog.PATH_MISSING,
     catalog.MINOR_PATH_MISSING,
