@@ -55,8 +55,6 @@ send alerts, update it, back it up and restore it.
 Summary:        Shared library and manual of the agents for mail servers
 Requires:       python3 >= 3.9
 Requires(pre):  coreutils
-# Up to 1.2, all files were in mailha.
-Conflicts:      %{name} < 1.3
 
 %description common
 mailha keeps a mail server available on two or more nodes with Pacemaker.

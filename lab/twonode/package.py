@@ -52,6 +52,9 @@ LOWER_VERSION = ("cd /usr/src/mailha; sed -i '1s/({0})/({0}~)/' debian/changelog
 """The checkout keeps the version of the last release until the next one. This script gives that
 release a lower version, so that apt and mailha can tell the two apart."""
 
+RELEASE_1_5 = "b3faffb3"
+"""The commit of the oldest release whose packages can be upgraded to those of the checkout."""
+
 NAMES = ("mailha-common", "fence-agents-mailha", "resource-agents-mailha", "mailha")
 """The packages in the order of their installation. Up to 1.2, there was only the last one."""
 

@@ -22,9 +22,6 @@ AGENTS = "/usr/lib/ocf/resource.d/mailha"
 
 LIMIT = package.LIMIT
 
-SINGLE_PACKAGE = "ee29cb26"
-"""Release 1.2.0, the last one whose files were all in the package mailha."""
-
 TOOLS = layer.Recipe("packaging", ("lintian", "rpm", "cpio", "make", "dpkg-dev"))
 
 RPMLINT = layer.Recipe("rpmlint", ("rpmlint", "rpm", "cpio", "make"))

@@ -12,7 +12,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from packaging_tools import AGENTS, LIBRARY, LIMIT, SINGLE_PACKAGE, SUITE, copy_in, shell
+from packaging_tools import AGENTS, LIBRARY, LIMIT, SUITE, copy_in, shell
 from twonode import image, package
 from twonode.bare import BareSandbox
 
@@ -38,8 +38,8 @@ CALLS = (
 @pytest.fixture(scope="module")
 def machine():
     with BareSandbox(image.ensure(SUITE)) as sandbox:
-        [old] = copy_in(sandbox, package.ensure(SUITE, commit=SINGLE_PACKAGE))
-        shell(sandbox, f"dpkg -i {old}")
+        old = copy_in(sandbox, package.ensure(SUITE, commit=package.RELEASE_1_5))
+        shell(sandbox, f"apt-get --yes install {' '.join(old)}")
         yield sandbox
 
 
@@ -94,10 +94,9 @@ def version(machine):
     return shell(machine, "mailha --version").stdout.split()[1]
 
 
-def test_no_monitor_fails_while_apt_splits_the_single_package(machine):
+def test_no_monitor_fails_while_apt_upgrades_release_1_5(machine):
     files = release(machine, 7)
-    assert shell(machine, f"dpkg -i {files[-1]}", check=False).returncode != 0
-    assert version(machine) == "1.2.0"
+    assert version(machine).startswith("1.5.0")
     install = f"apt-get --yes install {' '.join(reversed(files))}"
     shell(machine, f"{install} --simulate")  # as 'mailha update' does
     with monitored(machine):
@@ -112,20 +111,4 @@ def test_previous_release_runs_until_the_last_package_is_upgraded(machine):
             shell(machine, "\n".join([f"dpkg {command}", *CALLS]))
             assert version(machine) == "7.0"
         shell(machine, "dpkg --configure --pending")
-    assert version(machine) == "8.0"
-
-
-def test_way_back_to_the_single_package_keeps_the_state(machine):
-    shell(machine, "mkdir -p /etc/mailha/sync; echo >/etc/mailha/sync/key")
-    shell(machine, "apt-get --yes remove mailha-common")
-    shell(machine, "apt-get --yes install /usr/src/mailha_1.2.0_all.deb")
-    shell(machine, "\n".join(["dpkg --purge mailha-common; ls /etc/mailha/sync/key", *CALLS]))
-    assert version(machine) == "1.2.0"
-
-
-def test_upgrade_that_stops_after_one_package_is_harmless_and_can_be_finished(machine):
-    shell(machine, "\n".join(["dpkg -i /usr/src/mailha-common_8.0_all.deb", *CALLS]))
-    assert "finish the upgrade" in shell(machine, "dpkg -r mailha-common", check=False).stderr
-    assert version(machine) == "1.2.0"
-    shell(machine, "apt-get --yes install /usr/src/*_8.0_all.deb")
     assert version(machine) == "8.0"

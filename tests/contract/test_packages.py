@@ -12,8 +12,7 @@ from typing import Dict, Iterator, List, Set
 import pytest
 import runbooks
 import split
-from packaging_tools import (AGENTS, LIBRARY, LIMIT, RPMLINT, SINGLE_PACKAGE, SUITE,
-                             machine_with_tools, shell)
+from packaging_tools import AGENTS, LIBRARY, LIMIT, RPMLINT, SUITE, machine_with_tools, shell
 from twonode import package
 from twonode.bare import BareSandbox
 
@@ -289,19 +288,21 @@ def test_package_scripts_do_not_control_services(machine: BareSandbox, deb: str,
 
 
 @pytest.mark.weekly
-def test_rpm_upgrades_the_single_package_and_removes_nothing_in_use(machine, rpm) -> None:
+def test_rpm_upgrades_release_1_5_and_removes_nothing_in_use(machine, rpm) -> None:
     """Debian's rpm knows none of the dependencies, but it orders the packages all the same."""
     with machine_with_tools() as node:
         shutil.copytree(machine.path(os.path.dirname(rpm)), node.path(os.path.dirname(rpm)))
         node.run(["tar", "-C", "/usr/src", "-xf", "-"], timeout=LIMIT, check=True,
-                 input=package.sources_of(SINGLE_PACKAGE))
+                 input=package.sources_of(package.RELEASE_1_5))
         names = " ".join(package.NAMES)
         shell(node, f"""
             cd /usr/src/mailha
-            rpmbuild --nodeps --build-in-place -bb -D '_rpmdir /tmp/old' rpm/mailha.spec
-            rpm --nodeps -i /tmp/old/noarch/mailha-1*
+            sed -i 's/^Release:.*/Release: 0/' rpm/mailha.spec  # the checkout may have that version
+            rpmbuild --nodeps --nocheck --build-in-place -bb -D '_rpmdir /tmp/old' rpm/mailha.spec
+            rpm --nodeps -i $(printf '/tmp/old/noarch/%s-1.5.0-0.noarch.rpm ' {names})
             rpm --nodeps -U {" ".join(all_four(rpm).values())}
             [ "$(mailha --version)" = "mailha {VERSION}" ]
+            [ ! -e {LIBRARY}.previous/in-use ]
             mkdir -p /run/mailha/active; echo >/run/mailha/active/mail""")
         assert "'mail' is running" in shell(node, f"rpm -e {names}", check=False).stderr
         shell(node, f"rpm -q {names}; rm /run/mailha/active/mail; rpm -e {names}")

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import pytest
-from exchanging import documented, server
+from exchanging import server
 
 from mailha.products.counters import MIN_GAP, MIN_UID_GAP
 
@@ -108,22 +108,6 @@ def test_disk_without_lost_and_found_can_be_backed_up_and_restored_again(kopano)
     kopano.sh("mariadb-upgrade --force; save")
     assert "warning" not in kopano.restore("pair")
     assert kopano.sh("sql 'SELECT * FROM singleinstances'; save") == "7"
-
-
-def test_manual_repairs_a_restore_of_1_2(kopano):
-    known = next_numbers(kopano)
-    kopano.sh("""cd $files/7/0; mkdir /var/lib/mysql/.before-restore-2027-01-01-120000
-        for name in 7.gz 207 407.gz 607; do echo "$name" >$name; touch -d yesterday $name; done
-        echo new >7; echo new >207.gz; touch -r 607 607.gz; ! save
-        mv $files /var/lib/kopano/linked; ln -s linked $files""")
-    kopano.sh(documented("AUTO_INCREMENT"))
-    assert "equally old" in kopano.sh(documented("wrong-files", "upgrading.md"))
-    kopano.sh(documented("lost+found", "upgrading.md"))
-    assert kopano.sh("ls $files/7/0").split() == ["207.gz", "407.gz", "607", "607.gz", "7"]
-    *now, name = next_numbers(kopano)
-    assert MIN_UID_GAP < now.pop(3) - known.pop(3) < MIN_GAP
-    assert all(new > old + MIN_GAP for old, new in zip(known, now)) and name == 2
-    kopano.sh("save")
 
 
 SAVED_DIRECTORY, DUMP = "/backup/var/lib/mysql", "/backup/var/backups/mailha/dumps/mariadb.sql"

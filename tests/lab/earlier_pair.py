@@ -20,7 +20,7 @@ PACKAGES = f"{INSTALL} cron postfix dovecot-imapd dovecot-lmtpd redis-server"
 
 @contextlib.contextmanager
 def earlier_pair(suffix):
-    """Create a pair with the earlier release, and then update to the current one."""
+    """Create a pair with the earlier release, and update it through 1.5 to the current one."""
     with machines(suffix, lambda node, disk: None, disks={"mail": 256}, layers=(FOR_TOWN,)) as lab:
         old = package.ensure(lab.plan.suite, commit=RELEASED)
         for node in lab.plan.nodes:
@@ -29,5 +29,7 @@ def earlier_pair(suffix):
         sh(lab, "alice", dovecot_site.VIRTUAL + dovecot_site.OLD_MESSAGE)
         let_in(lab)
         assert set_up_unattended(lab, "mail: alice").returncode == 0
+        for node in lab.plan.nodes:
+            lab.install(node, package.ensure(lab.plan.suite, commit=package.RELEASE_1_5))
         lab.reinstall()
         yield lab

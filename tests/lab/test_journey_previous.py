@@ -20,7 +20,7 @@ from journeys import back_up, healthy, messages_to, repeat_until_success, succee
 from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
 from mailserver.outages import down
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
-from mirrored import active, other, query, task
+from mirrored import other, query, task
 from newer_packages import offer_this_release, require_finished
 from twonode import bmc, package
 from twonode.plan import BMC_PASSWORD, BMC_USER
@@ -32,8 +32,6 @@ from mailha.sync import sent_mark
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 PREVIOUS_RELEASE = "b3faffb3"
-RELEASE_1_3 = "300fea89"
-RELEASE_1_2 = "ee29cb26"
 
 ANNA = "anna@town.example"
 NEW, NEW6, OUTSIDE6 = "198.51.100.120", "2001:db8::100", "2001:db8::1"
@@ -97,18 +95,19 @@ def set_up_with_alerts(lab, relay):
     assert set_up_unattended(lab, *answers).returncode == 0
 
 
-def follow_manual(lab, node, word, directory="/"):
+def follow_manual(lab, node, word, directory):
     """Run the block of docs/upgrading.md that has this word, and agree to its questions."""
     block = runbooks.from_document("upgrading.md", word)
     print(sh(lab, node, f"cd {directory}; yes | {{\n{block}}}"))
 
 
-def go_back(lab, node, release, word):
-    """Give a node the packages of an earlier release, and install them as the manual says."""
-    deb, directory = package.ensure(lab.plan.suite, commit=release), f"/var/cache/{release}"
+def go_back(lab, node):
+    """Give a node the packages of the previous release, and install them as the manual says."""
+    deb = package.ensure(lab.plan.suite, commit=PREVIOUS_RELEASE)
+    directory = f"/var/cache/{PREVIOUS_RELEASE}"
     for file in package.parts(deb):
         lab.copy_in(node, f"{directory}/{file.name}", file.read_bytes(), 0o644)
-    follow_manual(lab, node, word, directory)
+    follow_manual(lab, node, "--allow-downgrades", directory)
     assert succeed(lab, node, "--version") == f"mailha {deb.name.split('_')[1]}"
     wait_for_pair(lab)
 
@@ -253,51 +252,21 @@ def test_setup_completes_the_upgrade_and_restarts_nothing(lab, traffic, relay):
     assert sh(lab, "alice", MAIL) == before
 
 
-@pytest.mark.parametrize("release", [PREVIOUS_RELEASE, RELEASE_1_3])
-def test_way_back_takes_one_switchover(lab, traffic, relay, release):
+def test_way_back_takes_one_switchover(lab, traffic, relay):
     switch_over(lab, traffic, "alice")
     assert succeeds(lab, "bob", "findmnt -S mailha-barrier")
-    go_back(lab, "alice", release, "--allow-downgrades")
+    go_back(lab, "alice")
     repeat_until_success(lab, "alice", "switchover", "--dry-run")
     switch_over(lab, traffic, "alice")
-    go_back(lab, "bob", release, "--allow-downgrades")
+    go_back(lab, "bob")
     finish_way_back(lab, traffic, relay)
-
-
-def test_way_back_to_a_release_without_barriers_leaves_none(lab):
-    for node in lab.plan.nodes:
-        assert "mailha-barrier" not in sh(lab, node, "findmnt")
-
-
-def test_way_back_to_the_single_package_ends_with_alerts_and_guards(lab, traffic, relay):
-    before = sh(lab, healthy(lab), MAIL)
-    follow_manual(lab, "bob", "_clients_")
-    go_back(lab, "bob", RELEASE_1_2, "apt remove")
-    assert sh(lab, "alice", MAIL) == before
-    repeat_until_success(lab, "bob", "switchover", "--dry-run", "--ignore", "site-unguarded")
-    follow_manual(lab, "bob", "site-unguarded")
-    assert active(lab) == "bob"
-    before = sh(lab, "bob", MAIL)
-    go_back(lab, "alice", RELEASE_1_2, "apt remove")
-    assert call_setup(lab, "alice", "--yes", typed="none\n").returncode == 0     # no test mailbox
-    assert sh(lab, "bob", MAIL) == before
-    finish_way_back(lab, traffic, relay)
-    for node in lab.plan.nodes:
-        assert "mailha-barrier" not in sh(lab, node, "findmnt")
 
 
 def test_pair_is_upgraded_again_after_the_way_back(lab, traffic):
     for node in ("alice", "bob"):
         sh(lab, node, f"apt-get --yes install mailha; cmp {INSTALLED_SUMS} {CHECKOUT_SUMS}")
     switch_over(lab, traffic, healthy(lab))
-
-
-def test_only_setup_adds_the_resources_for_clients_and_restarts_nothing(lab, relay):
-    before = sh(lab, "alice", MAIL)
-    assert "[clients]" in check(lab, "alice").stdout
-    set_up_with_alerts(lab, relay)
-    assert sh(lab, "alice", "crm_mon -1 | grep -c 'mailha:clients.*Started alice'") == "2"
-    assert sh(lab, "alice", MAIL) == before
+    switch_over(lab, traffic, healthy(lab))     # the next stages need the mail on alice
 
 
 def test_original_answers_change_nothing(lab, relay):

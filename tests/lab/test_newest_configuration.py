@@ -45,6 +45,8 @@ def lab(image):
         for node in lab.plan.nodes:
             lab.install(node, package.ensure(lab.plan.suite, commit=RELEASE_1_1))
         assert set_up_unattended(lab).returncode == 0
+        for node in lab.plan.nodes:
+            lab.install(node, package.ensure(lab.plan.suite, commit=package.RELEASE_1_5))
         lab.reinstall()
         sh(lab, "alice", "crm_resource --restart --resource dovecot_config")
         yield lab
