@@ -7,6 +7,7 @@ calls       the functions that Node.call() may run
 ssh         the root login, through OpenSSH
 keys        setup's SSH key
 access      the temporary key of the other tasks
+releases    a node's release of mailha, and the oldest one with which a task works
 copying     rsync between the nodes
 resolver    host names, as a node resolves them
 paths       setup's files on both nodes

@@ -18,6 +18,7 @@ from typing import Iterator, Sequence
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.pair import releases
 from mailha.pair.keys import create_key, public_key, revoke
 from mailha.pair.node import Node, NodeUnreachable, local
 from mailha.pair.paths import DIRECTORY, KNOWN_HOSTS
@@ -44,8 +45,7 @@ REFUSED = "Permission denied"
 def other_node(machine: Machine, name: str) -> Iterator[Node]:
     """Yield another node of the cluster with a root login. Raises errors.Failed.
 
-    If the nodes are not paired, or the other node runs an earlier release, the login needs one of
-    root's own keys or `setup --join`.
+    If the nodes are not paired, the login needs one of root's own keys or `setup --join`.
     """
     address = name
     with contextlib.suppress(errors.Failed):
@@ -72,6 +72,7 @@ def other_node(machine: Machine, name: str) -> Iterator[Node]:
                     f"there and try again: mailha setup --join '{public_key(machine)}'"
                 ),
             ) from None
+        releases.require_supported(node.name, releases.release_of(node))
         yield node
 
 

@@ -14,6 +14,7 @@ from mailha.common import errors
 from mailha.node import libraries
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, shell
+from mailha.pair.releases import release_of
 from mailha.pair.software import install_hint
 from mailha.services.contents import FILE, ISOLATED, RESTORED, SINGLE_FILE, UNREPAIRED
 from mailha.site.inventory.inventory import Inventory
@@ -41,11 +42,6 @@ INTERPRETER = """sed -n '1s/^#!//p' $(command -v mailha)"""
 HAS_LXML = f"$({INTERPRETER}) -c 'import lxml.etree'"
 
 _NOT_MOUNTED = 1
-
-
-def release_of(node: Node) -> str:
-    """Return a node's release of mailha, or "" if mailha is missing or does not start."""
-    return node.attempt(["mailha", "--version"]).stdout.strip().rpartition(" ")[2]
 
 
 def own_python(node: Node) -> str:

@@ -12,6 +12,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.node.machine import Machine
+from mailha.pair import releases
 from mailha.site.model import mail_service
 from mailha.site.records import watch_settings
 from mailha.status import gather
@@ -104,6 +105,13 @@ def require_startable(machine: Machine, new_address: str = "") -> None:
             )
 
 
+def require_supported_releases(report: safety.SafetyReport) -> None:
+    """Raise errors.Failed if a node that has sent its facts has too old a release of mailha."""
+    if report.situation:
+        for name, facts in report.situation.facts.items():
+            releases.require_supported(name, facts.release)
+
+
 def objection(
     machine: Machine, view: View, target: str, ignored: Collection[str]
 ) -> errors.Failed | None:
@@ -126,7 +134,12 @@ def objection(
         )
     ignored = {*ignored, *watch_settings.read(machine)[0].ignored}
     with activity.doing(f"checking that {target} can run the mail services"):
-        ready = readiness(safety.run_checks(machine, [], login=True).findings, target)
+        report = safety.run_checks(machine, [], login=True)
+    try:
+        require_supported_releases(report)
+    except errors.Failed as error:
+        return error
+    ready = readiness(report.findings, target)
     for finding in ready.maintenance if target == view.active else ready.switchover:
         is_sync = finding.kind in (catalog.SYNC_DEGRADED, catalog.SYNC_OVERWRITTEN)
         name = CONFIG_SYNC if is_sync else finding.check

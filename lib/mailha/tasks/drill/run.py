@@ -19,6 +19,7 @@ from mailha.node.machine import Machine
 from mailha.site.addresses import address_move
 from mailha.site.records import history, watch_settings
 from mailha.status import failovers, routed
+from mailha.tasks import roles
 from mailha.tasks.drill import failover, final_check, power_cycle, probe_messages, report, watchdog
 from mailha.tasks.drill.failover import TimelineEvent
 from mailha.tasks.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
@@ -156,6 +157,7 @@ class Drill:
         Raises errors.Failed if the mail service might not recover.
         """
         result = safety.run_checks(self._machine, [], login=True)
+        roles.require_supported_releases(result)
         ignored = watch_settings.read(self._machine)[0].ignored
         for finding in readiness(result.findings, self.target).drill:
             is_certain = finding.level == CRITICAL or rules_out_takeover(finding)

@@ -16,11 +16,12 @@ from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.keys import COMMENT, public_key
 from mailha.pair.node import Node, local
+from mailha.pair.releases import release_of
 from mailha.peering import peers
 from mailha.site.model import model
 from mailha.site.model.model import Pair
 from mailha.steps import corosync
-from mailha.tasks import joining, preflight, task
+from mailha.tasks import joining, task
 from mailha.tasks.setup import lock
 
 
@@ -99,7 +100,7 @@ class OtherNodeLogin:
         with access.temporary_key(self._machine, address):
             if not address or self._login_error(address):
                 return False
-            return preflight.release_of(Node(self._machine, address, address)) == mailha.__version__
+            return release_of(Node(self._machine, address, address)) == mailha.__version__
 
     def _log_in(self, address: str) -> Node:
         """Wait until root can log in at an address, and return that machine."""

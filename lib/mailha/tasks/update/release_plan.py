@@ -15,6 +15,7 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.pair.node import Node, local
+from mailha.pair.releases import release_of
 from mailha.site.backup.layout import read_site_list
 from mailha.site.inventory.packages import matcher
 from mailha.site.model import model
@@ -120,7 +121,7 @@ def _releases(member: Member) -> tuple[int, int]:
 
 
 def _mailha_of(member: Member) -> str:
-    return member.offer.final("mailha") or preflight.release_of(member.node)
+    return member.offer.final("mailha") or release_of(member.node)
 
 
 def _require_safe_offer(member: Member, target: int, active: Member) -> None:
