@@ -6,5 +6,5 @@ records     what mailha-watch.timer remembers between runs, and how the nodes sh
 notices     how a node learns that the other one cannot send
 delivery    SMTP to an external relay, and the webhook
 selftest    the test alert
-events      mailha-alert, a Pacemaker alert agent that clusters from earlier releases use
+events      mailha-alert, a Pacemaker alert agent for clusters without a relay or a webhook
 """

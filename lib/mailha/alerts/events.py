@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The mailha-alert alert agent: sends an email when a failover occurs or a resource fails.
 
-Clusters set up by earlier releases use this agent. It reports single events through the local
-sendmail. Its successor, `mailha watch`, reports problems for as long as they last, and uses a relay
-or a webhook that does not depend on the cluster.
+Setup configures this agent if the alerts have neither a relay nor a webhook. It reports single
+events through the local sendmail. `mailha watch` instead reports problems for as long as they last,
+and uses a relay or a webhook that does not depend on the cluster.
 
 Pacemaker calls the agent as user hacluster, once for each event and recipient, and passes the event
 in the environment. The alert's "service" attribute names the mail server's resource.

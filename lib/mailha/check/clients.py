@@ -74,7 +74,7 @@ def has_resources(cib: Cib) -> bool:
 
 
 def holds_too_early(cib: Cib) -> bool:
-    """Return True if setup's hold has the constraints of release 1.3, and waits for no stop."""
+    """Return True if setup's hold has no order that makes it wait for a stop."""
     for resource in all_resources(cib):
         if resource.agent == SERVICES_AGENT and resource.value("part") == JOBS:
             jobs = resource.identifier

@@ -27,7 +27,7 @@ COMPARE_TIMEOUT = 5.0
 def collect(machine: Machine, cib: Cib) -> dict[str, str]:
     """Return the problems of each resource that sends from this node; "" if it has none.
 
-    A sender that does not reply, or that an earlier release has started, is left out.
+    A sender that does not reply, or whose reply has no reason, is left out.
     """
     reasons = {}
     for resource in all_resources(cib):

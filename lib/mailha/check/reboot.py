@@ -27,7 +27,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 
 
 def _missing_boot_delay(situation: Situation) -> Iterator[Finding]:
-    """Yield the nodes without a boot delay. Skip clusters without fencing, and older releases.
+    """Yield the nodes without a boot delay. Skip clusters without fencing.
 
     Without the delay, a fenced node may be back before its fencing has been reported, and Pacemaker
     then stops on that node. Normally this is only a note: most servers boot slowly enough, and the

@@ -2,7 +2,7 @@
 """Rules about a shared disk: each node must be able to read it, and see the same one.
 
 They prevent a failover to a node that cannot mount the disk, or that would serve a copy of it. They
-are silent for DRBD, for a volume that the cluster activates, and for a node with an older release.
+are silent for DRBD, for a volume that the cluster activates, and for a node without these facts.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ def cluster_findings(situation: Situation) -> Iterator[Finding]:
 
 
 def node_findings(situation: Situation) -> Iterator[Finding]:
-    """Yield the findings about sbd on each node. Earlier releases do not report sbd."""
+    """Yield the findings about sbd on each node."""
     timeouts: dict[Finding, None] = {}
     for node, facts in situation.facts.items():
         if facts.sbd is None:

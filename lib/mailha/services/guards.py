@@ -67,7 +67,7 @@ ExecStartPost=-+/bin/sh -c '[ "$$(systemctl show -p NRestarts "$$0")" != NRestar
 || systemctl reset-failed "$$0"' %n
 """
 _LIMIT_OF_STARTS = "StartLimitBurst=5\n[Service]\n"
-"""What the guards of release 1.5 and earlier have in place of _LIMIT_OF_DEATHS."""
+"""What a guard that has not been renewed has in place of _LIMIT_OF_DEATHS."""
 
 _RESTART_BY_SYSTEMD = """\
 # No other service needs it, so systemd restarts it alone. When it has died five times in ten

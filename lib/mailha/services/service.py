@@ -217,7 +217,7 @@ class Service(NamedTuple):
         if self.data_directory:
             return not process.is_other_instance(self.unit, self.data_directory)
         if not self.configuration:
-            return not runs_any_program(self.program)   # a record of 1.3 may name an interpreter
+            return not runs_any_program(self.program)   # a stored record may name an interpreter
         given_path = config_file_in_arguments(process.arguments, self.default_configuration,
                                               self.option)
         if self.helpers and not given_path.startswith("/"):

@@ -27,8 +27,8 @@ MAX_AGE_DAYS = 8
 def known_since(situation: Situation, service: MailService, compared: Comparison | None) -> float:
     """Return the time from which this node knows of all backups.
 
-    A node that was off has missed the other node's backups, and release 1.1 shares none. Its last
-    one may have failed months ago, while the other node has succeeded every night since.
+    A node that was off has missed the other node's backups. Its last one may have failed months
+    ago, while the other node has succeeded every night since.
     """
     status = situation.status
     if compared and set(status.nodes) <= set(compared.nodes):

@@ -55,7 +55,7 @@ def send(machine: Machine, occasion: str = "") -> None:
     digest = hashlib.sha256(listing + occasion.encode()).hexdigest()
     if occasion and machine.files.text(SENT) == digest:
         return
-    if occasion:  # before the attempt, because an earlier release refuses each one
+    if occasion:  # before the attempt, because a peer may refuse each one
         machine.files.write_atomic(SENT, digest.encode())
     named = PathSearch(machine, site, list(skipped)).named().empty
     copies = skeleton.directories(machine, list({*named, *ancestors(named)} - {""}), named)

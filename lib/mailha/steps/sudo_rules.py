@@ -44,7 +44,7 @@ def read(machine: Machine, listed: str) -> dict[str, Any]:
 
 
 def from_backup(recorded: Rules) -> dict[str, Any]:
-    """Return the Rules of a backup. Release 1.4 recorded those of sudo-rs, without any default."""
+    """Return the Rules of a backup. Those without any default were recorded from sudo-rs."""
     rules = {}
     for name, members in recorded.items():
         account = documents.load(SudoAccount, members)

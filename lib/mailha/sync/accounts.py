@@ -56,7 +56,7 @@ TABLES = (*FIELDS, "members", "passwords", "hosts", "keys", "passed_on")
 passwd, shadow, group, gshadow: the line for each human account; group lines omit the members.
 members: the keys are "GROUP:USER".
 passwords: the password hash of each system account that has one, and under "NAME:expiry" the day
-    on which that account expires. Releases up to 1.4 pass such a key on as pending.
+    on which that account expires. A stored base may have such a key as pending.
 hosts: the keys are lines from /etc/hosts.
 keys: the contents of each user's authorized_keys.
 passed_on: the keys are "TABLE:NAME", for the users and groups that are pending on the exporter.
@@ -82,7 +82,7 @@ class _Base(NamedTuple):
     known_keys: for each user, the SSH keys that came from an active node.
     exported: the keys of the system accounts that this node had as the active node. If one of them
         is missing, the administrator has deleted it, and a merge does not create it again.
-    unsent: the exported changes that the peer lacks; None if an earlier release wrote the base.
+    unsent: the exported changes that the peer lacks; None if the stored base does not list them.
     """
 
     administrators: list[str]
@@ -95,7 +95,7 @@ class _Base(NamedTuple):
 
 
 class _Export(NamedTuple):
-    """The contents of FILE. Earlier releases neither write nor read the system accounts."""
+    """The contents of FILE. A stored file may lack the system accounts."""
 
     node: str
     tables: Tables

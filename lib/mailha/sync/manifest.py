@@ -12,7 +12,7 @@ The manifest is written before each change, with both the old and the new finger
 after the change. One of them therefore matches the file even after a kill or a power cut, and an
 interrupted installation is not mistaken for a local change.
 
-Release 0.1.0 appended a line in the same format for each change, and its files can still be read.
+A stored file may also have one appended line in the same format for each change.
 """
 
 from __future__ import annotations

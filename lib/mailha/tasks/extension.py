@@ -115,7 +115,7 @@ def plan_extension(
 
 
 def _initial_contents(pair: Pair, running: Cib) -> Contents:
-    """Return the contents for a pair that has none yet, using the answers from earlier setups."""
+    """Return the contents for a pair that has none yet, using the stored list of what stays."""
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
     text = pair.active.read(companions.ONE_NODE_FILE) or ""

@@ -42,7 +42,7 @@ _AGENTS = "nagios icinga sensu cmk-agent Debian-snmp prometheus xymon ansible".s
 
 HEADER = "# mailha has copied these rules, and has verified them with sudo."
 UNVERIFIED_HEADER = "# The rules for the accounts of the mail site. mailha has copied them."
-"""Release 1.3 copied single lines, without those that limited them."""
+"""A copy with this header has single lines, without those that limited them."""
 
 TIMEOUT = 15.0
 """For all accounts together. sudo waits for DNS if /etc/hosts lacks the host name."""
@@ -267,7 +267,7 @@ def find_problems(
 
 
 def _may_grant_more(copy: SudoAccount, other: SudoAccount, *, is_standby: bool) -> bool:
-    """Return True if a copy with HEADER is in doubt. Release 1.4 wrote one with sudo-rs, too."""
+    """Return True if a copy with HEADER is in doubt. It may have been made with sudo-rs."""
     if copy.has_other_sudo or other.has_other_sudo:
         return True
     if copy.error or other.error or not copy.rights.rules:

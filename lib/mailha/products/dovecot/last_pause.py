@@ -35,7 +35,7 @@ def end(machine: Machine, state: Health, base_directory: str) -> bool:
             return False
     if master is None or "nanosleep" not in machine.files.text(f"/proc/{master.pid}/wchan"):
         return False
-    # With the guard of an earlier release, systemd would report a failure.
+    # With a guard that does not allow for it, systemd would report a failure.
     if service.clean_signal not in (guards.content(machine, service.unit) or ""):
         return False
     machine.files.remove(f"{base_directory}/master.pid")

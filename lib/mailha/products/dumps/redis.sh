@@ -65,7 +65,7 @@ load() {
     if [ "${origin?}" ] && ! [ "$origin" -ef . ]; then
         fail "the dump is of the server in $origin, but the configuration names $PWD"
     fi
-    # mailha 1.2 dumped the server of the usual configuration.
+    # A dump without an origin is of the server with the usual configuration.
     if [ -z "$origin" ] && ! [ "$config" -ef "$(find_config)" ]; then
         echo "warning: the dump of ${name?} may be of another server, so its files are used"
         return

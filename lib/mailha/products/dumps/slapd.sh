@@ -88,7 +88,7 @@ load_part() {
     part=$1 place=$2 suffix=$3 is_readable=yes
     touch "$part"
     configured slapcat -b "$suffix" >.new/files 2>/dev/null || is_readable=''
-    # mailha 1.2 may have dumped an unused directory, even one with the same suffix.
+    # The dump may be of an unused directory, even one with the same suffix.
     if ! has_most_entries "$part" .new/files; then
         [ "$is_readable" ] || fail "$suffix has no dump, and damaged files"
         echo "warning: the dump lacks the entries of $suffix, so its files are used." \

@@ -108,7 +108,7 @@ def _present_driver(machine: Machine) -> str:
 def _drivers_at_boot(machine: Machine) -> list[str]:
     """Return the listed drivers, or else the only one that suits the hardware.
 
-    Up to 1.1, setup listed only softdog. Of several drivers, it has tested just one.
+    A stored list may lack a hardware driver. Of several drivers, setup has tested just one.
     """
     if listed := _listed_drivers(machine):
         return listed

@@ -79,7 +79,7 @@ class Site:
     sbd_disk: the disk for sbd, if watchdog is DISK.
 
     contents: the site list, which says what moves with the mail. It names no group if the pair was
-        created by an earlier release or by hand. In such a pair, only services with their own
+        made by hand, or has no site.json. In such a pair, only services with their own
         resource move.
     """
 

@@ -43,7 +43,7 @@ class SpareState:
     proof_failure: why the last restore test has failed; "" after a success.
     is_busy: True while it stores a copy, or tests one.
     is_serving: True after `mailha spare --pair-is-gone`.
-    release: its version of mailha; "" for 1.4.
+    release: its version of mailha; "" if the record names none.
     activity: the step that its restore test has reached.
     work: stalls.work_of() for its programs that receive and store a copy.
     """

@@ -57,7 +57,7 @@ def _survey(machine: Machine) -> Contents:
         # A disk that was mounted since the restore usually holds the backups.
         needed = {*restored.mounts, *ancestors(restored.mounts)}
         stays = sorted(set(matches(machine, "/mnt/*", "/media/*")) - needed)
-    else:  # mailha 1.2 or 1.3 has made the restore
+    else:  # the restore has left no site list
         address = "".join(routes.own_sources(machine, [])[:1])
         restored, stays = Contents(group="mail", address=address), []
     present = [path for path in restored.mounts if os.path.isdir(machine.root + path)]

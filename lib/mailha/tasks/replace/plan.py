@@ -180,7 +180,7 @@ def pair_with(site: Site, here: Node, new: Node) -> NewPair:
     extension = plan_extension(pair)
     if not extension.converts:
         return NewPair(pair, extension.survey.inventory, True)
-    # In this pair from an earlier release, only the services with a cluster resource move. The
+    # In this pair without a site list, only the services with a cluster resource move. The
     # Contents below only select what to copy to the new machine, and are not saved.
     contents = extension.pair.site.contents
     contents = contents._replace(

@@ -71,7 +71,7 @@ These answers are rarely needed:
   selinux, containers  whether to continue although SELinux is enforcing, or
                    although containers are running, which do not move (no)
   snaps            whether to continue although a snap's data do not move (no)
-  convert          whether to convert a pair that an earlier release set up, so
+  convert          whether to convert a pair that was made by hand, so
                    that its whole site moves (no)
   postfix          whether to add only Postfix to such a pair (no)
   service.NAME     where one service runs: "mail" moves it with the mail,

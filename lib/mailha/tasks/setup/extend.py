@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Add the active node's new services and data to a running pair.
 
-The same code converts a pair from an earlier release, in which only the services with a cluster
+The same code converts a pair that was made by hand, in which only the services with a cluster
 resource move with the mail. The resources for the whole site are added, and everything that had no
 resource counts as new. Unlike the first setup, a conversion has no copy of the data on which to
 rehearse a failover, so the result is tested with a real switchover.

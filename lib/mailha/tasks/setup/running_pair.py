@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The questions of ``mailha setup`` for a running pair: repair, extend or convert it.
 
-In a pair from an earlier release, only the services with a cluster resource move with the mail.
+In a pair that was made by hand, only the services with a cluster resource move with the mail.
 After the conversion, the whole site moves: all services, jobs and data. Only a pair that moves its
 whole site has a value in site.contents.group.
 """
@@ -38,7 +38,7 @@ from mailha.tasks.setup.steps.postfix import AddPostfix
 CONVERT, POSTFIX = "convert", "postfix"
 """The names of two yes/no answers.
 
-Both default to no, so that an answers file from an earlier release changes nothing.
+Both default to no, so that an answers file without them changes nothing.
 """
 
 
@@ -86,7 +86,7 @@ def mail_server_title(configuration_now: Cib) -> str:
 
 
 def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bool:
-    """Offer once to convert a pair from an earlier release. Return True if that is accepted."""
+    """Offer once to convert a pair that was made by hand. Return True if that is accepted."""
     if not site.sync:
         return False
     if site.contents.group or questions.known(CONVERT):

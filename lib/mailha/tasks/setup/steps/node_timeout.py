@@ -60,7 +60,7 @@ _REPLACED = re.compile(
     rf"(?m)^[ \t]*(?:{re.escape(_COMMENT)}|# A busy host stops .*"
     r"|(?:token|consensus|knet_ping_interval|knet_ping_timeout) *:.*)\n"
 )
-"""Matches the lines that set the previous timeout. "# A busy host" is from earlier releases."""
+"""Matches the lines that set the previous timeout. A stored file may have "# A busy host"."""
 
 
 def timeout_error(text: str) -> str:

@@ -195,8 +195,8 @@ class AddPostfix(Step):
     def _load(self) -> None:
         """Add the running Postfix to the cluster, and copy its configuration to the standby."""
         pair = self._pair
-        # Copy the table of trusted addresses directly. It contains the node's address, and with a
-        # profile from an earlier release config-sync skips such files.
+        # Copy the table of trusted addresses directly. It contains the node's address, and with
+        # another profile than "site" config-sync skips such files.
         table = programs.TRUSTED_TABLE
         pair.standby.write(table, self.node.run(["cat", table]) + "\n")
         Cluster(self.node).modify(str(self._patch))
