@@ -25,7 +25,7 @@ def pair_with(release):
         "maintenance on bob",
         "drill --switchover",
         "update",
-        "grow +1G",
+        "grow /var/lib/mailha-disk +1G",
         "replace bob --disk /dev/sdz",
     ],
 )
