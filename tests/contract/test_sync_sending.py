@@ -337,26 +337,28 @@ def set_reply(monkeypatch: pytest.MonkeyPatch, reply: object) -> None:
         "/bin/sh", "-c", f"echo '{line}' >&2", "ssh"])
 
 
-FIRST_REPLY = {"session": 1, "differing": [], "wanted": [], "due": [], "problems": [],
-               "conflicts": 0, "unsent": 0, "crowded": "", "missing": []}
-"""The reply of the first receiver of protocol 2 to a full comparison."""
+FULL_REPLY = {"session": 1, "differing": [], "wanted": [], "due": [], "problems": [],
+              "conflicts": 0, "unsent": 0, "waiting": [], "crowded": "", "missing": [],
+              "revision": 0, "release": "1.5.0"}
+"""The reply of release 1.5 to a full comparison."""
 
 
 @pytest.mark.parametrize("changes, verdict", [
     ({}, (0, "")),
     ({"release": "9.0.0", "new": {"member": 1}}, (0, "")),
-    ({"conflicts": 1}, (190, "bob keeps copies of locally changed files; run 'mailha sync "
-                             "kept --open' on bob"))])
+    ({"conflicts": 1, "waiting": ["/etc/a"]},
+     (190, "bob keeps copies of locally changed files: /etc/a; run 'mailha sync kept --open' on "
+           "bob"))])
 def test_sender_accepts_the_reply_of_another_release(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch, changes: dict, verdict: tuple) -> None:
-    set_reply(monkeypatch, {**FIRST_REPLY, **changes})
+    set_reply(monkeypatch, {**FULL_REPLY, **changes})
     nodes.start()
     assert nodes.verdict() == verdict and nodes.peer()["state"] == "in step"
 
 
 def test_incomplete_reply_error_names_both_releases(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    set_reply(monkeypatch, {**FIRST_REPLY, "release": "9.0.0", "due": None})
+    set_reply(monkeypatch, {**FULL_REPLY, "release": "9.0.0", "due": None})
     nodes.start()
     assert nodes.verdict() == (190, (
         f"bob has mailha 9.0.0 and {os.uname().nodename} has {__version__}, and the reply from bob "

@@ -131,8 +131,9 @@ def test_mail_server_runs_again_after_a_directory_with_messages_has_moved():
 def test_directory_of_the_system_on_the_mail_disk_is_reported_with_its_remedy():
     pair = serving_pair(recipient="")
     pair.alice.facts["site"] = SiteFacts(of_system=["/var/lib/selinux"])
-    text = " ".join(pair.run("check").out.split())
-    assert "[site-system-data]" in text and "install mailha 1.5.0 on both nodes" in text
+    findings = safety.compare(pair.alice)[0].findings
+    [remedy] = [finding.remedy for finding in findings if finding.check == "site-system-data"]
+    assert "install mailha 1.5.0 on both nodes" in remedy
 
 
 @pytest.mark.all

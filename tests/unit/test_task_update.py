@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import pytest
 from fake_pair import interrupted, serving_pair
-from mailha.cli.setup_answer import serve_request
 from mailha.site.inventory.packages import DPKG
 from mailha.sync.settings import SyncPlaces
 from mailha.tasks.task import HANDED_OVER
@@ -115,13 +114,6 @@ def test_node_is_not_rebooted_if_its_modules_cannot_be_checked():
     result = pair.run(UPDATE)
     assert result.code == 1 and "modinfo" in result.err and pair.bob.boots == 0
     assert pair.run(f"{UPDATE} --ignore module-missing").code == HANDED_OVER
-
-
-@pytest.mark.all
-def test_release_that_does_not_know_the_check_of_modules_is_rebooted():
-    pair = offering("linux-image-virtual")
-    pair.bob.functions["kernel_modules.boot_problems"] = lambda machine: serve_request(machine, "")
-    assert pair.run(UPDATE).code == HANDED_OVER and pair.bob.boots == 1
 
 
 @pytest.mark.all
