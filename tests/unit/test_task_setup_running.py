@@ -7,6 +7,7 @@ import pytest
 from fake_pair import interrupted, serving_pair
 from fake_pair.inventory import add_service
 
+from mailha.check import safety
 from mailha.check.site import SiteFacts
 from mailha.pair.paths import BACKUP_SUFFIX, KEY
 from mailha.peering.peers import AUTHORIZED_KEYS
@@ -93,6 +94,8 @@ def of_an_earlier_release():
     pair.cluster.place()
     for machine in (pair.alice, pair.bob):
         machine.files.remove(contents.FILE)
+    for machine in (pair.alice, pair.bob):
+        machine.write("/usr/lib/ocf/resource.d/mailha/clients", "", 0o755)
     return pair
 
 
@@ -131,7 +134,8 @@ def test_mail_server_runs_again_after_a_directory_with_messages_has_moved():
 def test_directory_of_the_system_on_the_mail_disk_is_reported_with_its_remedy():
     pair = serving_pair(recipient="")
     pair.alice.facts["site"] = SiteFacts(of_system=["/var/lib/selinux"])
-    findings = safety.compare(pair.alice)[0].findings
+    with pair.alice.process():
+        findings = safety.run_checks(pair.alice, [], login=True).findings
     [remedy] = [finding.remedy for finding in findings if finding.check == "site-system-data"]
     assert "install mailha 1.5.0 on both nodes" in remedy
 
