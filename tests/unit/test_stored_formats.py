@@ -6,7 +6,7 @@ stop and start. data/stored has files as 0.1.0 wrote them: each folder is the tr
 @TOP@ is a placeholder for the test's data directory.
 
 Never change these files. If you change a format, keep reading the old one, and add files in the new
-format.
+format. test_stored_releases.py reads the files of the later releases.
 """
 
 from __future__ import annotations
