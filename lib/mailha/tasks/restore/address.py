@@ -41,7 +41,8 @@ def with_addresses(site: Contents, chosen: list[str]) -> Contents:
 
 def require_unused(machine: Machine, site: Contents) -> None:
     """Raise errors.Failed if an address of the pair answers. add() also asks by ARP."""
-    node, lost = local(machine), lost_addresses.listed(machine)
+    node = local(machine)
+    lost = lost_addresses.listed(machine)
     for ip in sorted(set(site.floating) - (machine.sockets.local_addresses() - lost)):
         if not node.has_program("ping"):
             raise errors.Failed(
@@ -55,7 +56,8 @@ def require_unused(machine: Machine, site: Contents) -> None:
 
 def add(machine: Machine, saved: ExtractedBackup, new: str) -> str:
     """Add the addresses now and at each boot, and close the ports that were closed."""
-    node, chosen = local(machine), choose(machine, saved, new)
+    node = local(machine)
+    chosen = choose(machine, saved, new)
     ips = [cidr.partition("/")[0] for cidr in chosen]
     site = with_addresses(saved.site, chosen)
     if node.exists(SCRIPT):  # from an interrupted run

@@ -123,7 +123,8 @@ def _state(top: str, file: FoundFile) -> tuple[int, ...] | None:
 
 def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
     """Raise the folders in WORK above the present ones, which are in use."""
-    record, age = restore.record, _age(restore, saved)
+    record = restore.record
+    age = _age(restore, saved)
     problems: list[str] = []
     refused = set()
     for number, place in enumerate(record.places):
@@ -137,7 +138,8 @@ def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
             for file in _tree(place, copy).read_all(problems):
                 files.append(file)
                 settled = restore.machine.clock.wall() - _TIMESTAMP_STEP
-                state, present = _state(live, file), read(live, file.folder, file.name)
+                state = _state(live, file)
+                present = read(live, file.folder, file.name)
                 if not raise_file(copy, file, counters.continued(file.saved, present, age)):
                     refused.add(place.path + file.folder)
                 elif state and state[0] / 1e9 < settled:
@@ -147,7 +149,9 @@ def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
 
 def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
     """Raise the folders in their places, unless _raise_copies() has seen the last change."""
-    record, age, clock = restore.record, _age(restore, saved), restore.machine.clock
+    record = restore.record
+    age = _age(restore, saved)
+    clock = restore.machine.clock
     deadline = clock.wall() + REREAD_TIMEOUT if restore.counter_files else math.inf
     problems: list[str] = []
     refused = set()
@@ -204,7 +208,9 @@ def _raise_database(restore: Restore, saved: ExtractedBackup, in_database: Datab
         command = databases.as_owner(restore, saved, name, "change")
         return change(restore.machine, command, in_database.database, statements)
 
-    names, seen, age = _servers(saved, in_database), restore.record.counters, _age(restore, saved)
+    names = _servers(saved, in_database)
+    seen = restore.record.counters
+    age = _age(restore, saved)
     problems = []
     for name in names:
         try:

@@ -27,7 +27,8 @@ _WITH_INPUT = 'file=$1; shift; exec "$@" <"$file"'
 def load(restore: Restore, saved: ExtractedBackup, name: str) -> str:
     """Replace the files of a database, which was running, with its dump. Return warnings."""
     try:
-        command, file = as_owner(restore, saved, name, "load"), saved.dump_file(name)
+        command = as_owner(restore, saved, name, "load")
+        file = saved.dump_file(name)
         output = restore.node.script(_WITH_INPUT, file, *command, timeout=COPY_TIMEOUT)
     except CommandFailed as error:
         remedy = f"fix that; or restore with --ignore {name}, and load the dump yourself"

@@ -55,7 +55,8 @@ def freeze(node: Node, identifiers: Collection[str]) -> None:
 def release(machine: Machine, identifiers: Collection[str]) -> str:
     """Thaw the messages whose recipients the site still has. Return a warning."""
     node = local(machine)
-    program, own = _program(node), machine.sockets.local_addresses()
+    program = _program(node)
+    own = machine.sockets.local_addresses()
 
     @functools.cache
     def is_known(recipient: str) -> bool:
@@ -68,7 +69,9 @@ def release(machine: Machine, identifiers: Collection[str]) -> str:
         made_up = f"{NO_SUCH_USER}@{recipient.rpartition('@')[2]}"
         return node.attempt([program, "-bt", "--", made_up]).code == _UNDELIVERABLE
 
-    released, left, unknown = [], [], set()
+    released = []
+    left = []
+    unknown = set()
     for identifier, recipients in messages(node, frozen=True).items():
         if identifier not in identifiers:
             continue

@@ -62,7 +62,8 @@ class ExtractedBackup:
     """
 
     def __init__(self, directory: str, ignored: Collection[str] = ()) -> None:
-        self.directory, self.ignored = os.path.realpath(directory), ignored
+        self.directory = os.path.realpath(directory)
+        self.ignored = ignored
         self.files = Machine(self.directory)
         if not os.path.isdir(self.directory):
             problem = "is not a directory" if os.path.exists(self.directory) else "does not exist"
@@ -221,7 +222,8 @@ class ExtractedBackup:
             if missing:
                 yield f"warning: the backup lacks {errors.printable(errors.join_names(missing))}"
             for path in sorted(set(sample).difference(missing)):
-                status, (uid, gid, _) = os.lstat(self.directory + path), self.facts.sample[path]
+                status = os.lstat(self.directory + path)
+                (uid, gid, _) = self.facts.sample[path]
                 if (status.st_uid, status.st_gid) != (uid, gid):
                     problem = (
                         f"{self.directory}{errors.printable(path)} has uid:gid {status.st_uid}:"
@@ -270,7 +272,8 @@ class ExtractedBackup:
 
     def _require_only_copy(self, name: str, digest: str) -> None:
         """Check a dump without which there is no database. --ignore accepts a corrected one."""
-        file, remedy = self.dump_file(name), f"{AGAIN}, or use another backup"
+        file = self.dump_file(name)
+        remedy = f"{AGAIN}, or use another backup"
         if not os.path.isfile(file) or not _is_complete(name, file):
             problem = f"{file} is missing or incomplete, and the backup has no other copy of {name}"
             raise errors.Failed(problem, remedy=remedy)

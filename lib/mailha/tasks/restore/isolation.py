@@ -49,7 +49,8 @@ def require_possible(node: Node) -> None:
 
 def described_units(machine: Machine, saved: ExtractedBackup) -> set[str]:
     """Return the units that the backup gives to the site, whether or not they ran."""
-    site, further = saved.site, set(saved.facts.units) - _own_units(machine)
+    site = saved.site
+    further = set(saved.facts.units) - _own_units(machine)
     return {*site.guarded, *(unit.name for unit in site.units), *further}
 
 
@@ -73,7 +74,8 @@ def hold(machine: Machine, saved: ExtractedBackup) -> None:
 
 def allow_local_use(machine: Machine, saved: ExtractedBackup) -> None:
     """Let the services start, but neither the jobs nor the units that setup has not seen."""
-    site, own = saved.site, machine.sockets.local_addresses()
+    site = saved.site
+    own = machine.sockets.local_addresses()
     lost = lost_addresses.keep(machine, [ip for ip in site.floating if ip not in own])
     held = {*(unit.name for unit in site.of_part(JOBS)), *saved.facts.new_units}
     allowed = [*saved.facts.networks, *sorted(lost)]

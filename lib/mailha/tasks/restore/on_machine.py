@@ -111,7 +111,8 @@ class MachineRestore(Restore):
             )
 
     def _choose_places(self, saved: ExtractedBackup) -> None:
-        points, shared = dict(saved.facts.points), queues.shared(saved.cib)
+        points = dict(saved.facts.points)
+        shared = queues.shared(saved.cib)
         for mount in filter(is_volume, mounts.mounts(self.machine)):
             # This machine may have a separate disk for a part of a directory.
             path = mount.mount_point
@@ -128,7 +129,8 @@ class MachineRestore(Restore):
             spared += {f"{path}/{name}" for name in self.machine.files.names(path)} - brought
         for path in filter(saved.has, sorted({*filter(layout.has_data, points), *shared})):
             target = DEFAULT_QUEUE if path in shared else path
-            source, copy = os.path.realpath(target), saved.directory + path
+            source = os.path.realpath(target)
+            copy = saved.directory + path
             place = places.new_place(self.machine, target, source, spared, copy)
             place.saved = path
             self.record.places.append(place)
@@ -144,8 +146,11 @@ class MachineRestore(Restore):
 
     def steps(self, saved: ExtractedBackup) -> list[Step]:
         """Return the steps. Accounts precede packages, which would take their ids."""
-        machine, site, step = self.machine, saved.site, self.step
-        steps, is_open = [], self.node.exists(RESTORED)
+        machine = self.machine
+        site = saved.site
+        step = self.step
+        steps = []
+        is_open = self.node.exists(RESTORED)
         if not is_open:
             title = "keep the site's services and jobs from running"
             steps.append(step("", title, lambda: self._hold(saved)))
@@ -204,9 +209,12 @@ class MachineRestore(Restore):
         return remark
 
     def _configure(self, saved: ExtractedBackup) -> str:
-        machine, node, site = self.machine, self.node, saved.site
+        machine = self.machine
+        node = self.node
+        site = saved.site
         # The operating system's accounts keep their ids here.
-        old, new = users.read(node, saved.directory), users.read(node)
+        old = users.read(node, saved.directory)
+        new = users.read(node)
         owners = ["--numeric-ids"]
         for kind, before, now in (("user", old.uids, new.uids), ("group", old.gids, new.gids)):
             changed = [name for name in before if now.get(name, before[name]) != before[name]]
@@ -239,7 +247,8 @@ class MachineRestore(Restore):
         return "\n".join(warnings)
 
     def _enable(self, saved: ExtractedBackup) -> str:
-        machine, node = self.machine, self.node
+        machine = self.machine
+        node = self.node
         failures = skeleton.create(machine, saved.facts.skeleton)
         configuration.activate(machine)
         present = {mount.target for mount in queue_mounts.listed(node)}
@@ -305,7 +314,8 @@ class MachineRestore(Restore):
 
     def _serve(self, saved: ExtractedBackup) -> str:
         """Start all that can start. Only a site that serves in full needs no record."""
-        machine, site = self.machine, saved.site
+        machine = self.machine
+        site = saved.site
         address.keep_lost(machine, saved, self.record.address)
         waiting = self._waiting_jobs(saved)
         services.start(self.node, saved, without=waiting)

@@ -47,7 +47,8 @@ class PairRestore(Restore):
     def __init__(self, machine: Machine, server: str = "") -> None:
         super().__init__(machine)
         self._view = view = roles.select_server(roles.read_view(machine), server)
-        self._cib, self._cluster = view.situation.cib, Cluster(self.node)
+        self._cib = view.situation.cib
+        self._cluster = Cluster(self.node)
         self._resources = layout.resources(self._cib, view.service.server)
         self._ban = layout.ban_name(self._cib, layout.RESTORE_BAN, view.service.server)
         self._stopped = [*self._resources.services, *self._resources.jobs]
@@ -95,7 +96,8 @@ class PairRestore(Restore):
         spared += [*self.record.queues, *queues.shared(self._cib)]
         for path in restored:
             if not is_within(path, [*self.record.queues, *queues.shared(self._cib)]):
-                source, copy = self._points[path] or path, saved.directory + path
+                source = self._points[path] or path
+                copy = saved.directory + path
                 place = places.new_place(self.machine, path, source, spared, copy)
                 self.record.places.append(place)
         remedy = "enlarge the disk with 'mailha grow'"
@@ -147,7 +149,8 @@ class PairRestore(Restore):
 
     def _present_queues(self, saved: ExtractedBackup) -> list[str]:
         queues.require_holdable(self.machine, saved)
-        known, running = queues.in_backup(saved), []
+        known = queues.in_backup(saved)
+        running = []
         if engine.is_mail_server(self._site) and engine.is_running(self.machine):
             running = [queue for _, queue in docker_storage.queues(self.machine) if queue]
         for queue in running:
@@ -211,7 +214,8 @@ class PairRestore(Restore):
 
     def undo_steps(self) -> list[Step]:
         """Return the steps that bring the previous data back."""
-        node, begun = self.node, self.record
+        node = self.node
+        begun = self.record
         if _BANNED not in begun.done:
             return self._last_steps()[-1:]
         steps = [] if "move-back" in begun.done else [self._stop_step()]

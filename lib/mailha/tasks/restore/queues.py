@@ -165,7 +165,9 @@ def _release_postfix(machine: Machine, identifiers: Collection[str], address: st
 
     if not identifiers:
         return ""
-    node, left, unknown = local(machine), set(identifiers), set()
+    node = local(machine)
+    left = set(identifiers)
+    unknown = set()
     running = instances.running(machine)
     running += postfix.running(machine) if engine.is_running(machine) else []
     advice = "postsuper -H ID"

@@ -128,7 +128,8 @@ class Restore:
     """False if the data that are set aside do not show what the clients have seen."""
 
     def __init__(self, machine: Machine) -> None:
-        self.machine, self.node = machine, local(machine)
+        self.machine = machine
+        self.node = local(machine)
         self.counter_files: dict[str, list[FoundFile]] = {}
         """The files that this process has read, by the path of their place."""
 
@@ -148,7 +149,10 @@ class RestoreStep(Step):
         self, restore: Restore, key: str, title: str, action: Callable[[], str | None]
     ) -> None:
         super().__init__(restore.node)
-        self._restore, self._key, self.title, self._action = restore, key, title, action
+        self._restore = restore
+        self._key = key
+        self.title = title
+        self._action = action
 
     def done(self) -> bool:
         """Return True if the record has the step."""

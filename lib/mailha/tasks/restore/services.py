@@ -22,7 +22,8 @@ from mailha.tasks.restore.extracted import ExtractedBackup
 
 LISTEN_TIMEOUT = 120.0
 
-STEADY_TIME, ROUNDS = 3.0, 4
+STEADY_TIME = 3.0
+ROUNDS = 4
 """A service is dead unless it runs for these seconds without a restart, in one of these rounds."""
 
 _STATE = "ActiveState ControlGroup InvocationID ConditionResult ConditionTimestamp".split()
@@ -93,7 +94,8 @@ def wait_for_ports(
     machine: Machine, saved: ExtractedBackup, without: Collection[str] = ()
 ) -> dict[int, str]:
     """Wait for the mail ports of the units that run. Return each closed one, with its unit."""
-    node, unreachable = local(machine), lost_addresses.unreachable(machine)
+    node = local(machine)
+    unreachable = lost_addresses.unreachable(machine)
     expected = {}
     for name, sockets in _daemons(saved, without).items():
         public = [socket for socket in sockets if not socket.startswith(("127.", "[::1]"))]

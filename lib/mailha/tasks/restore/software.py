@@ -75,9 +75,11 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
 
 
 def _require_same_system(machine: Machine, saved: ExtractedBackup, present: NodeSoftware) -> None:
-    old, new = saved.facts.software.get("system", ""), present.system
+    old = saved.facts.software.get("system", "")
+    new = present.system
     if not old:
-        old, new = _release_in_etc(saved.files), _release_in_etc(machine)
+        old = _release_in_etc(saved.files)
+        new = _release_in_etc(machine)
     if old != new:
         raise errors.Failed(
             f"the backup is of {old}, but this machine runs {new}",
@@ -145,7 +147,8 @@ def _repositories(saved: ExtractedBackup, manager: str) -> dict[str, Any]:
 
 def install(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> str:
     """Install the planned packages without starting the site. Return a remark."""
-    present, requests = NodeSoftware(**packages.list_software(machine, [])), record.packages
+    present = NodeSoftware(**packages.list_software(machine, []))
+    requests = record.packages
     files = _repositories(saved, present.manager)
     if present.manager != "apt":
         rpm.install(machine, requests, files)

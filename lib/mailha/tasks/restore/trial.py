@@ -44,7 +44,8 @@ _NEEDS_DNS = re.compile(r"Name service error.*try again|Temporary failure in nam
 
 def run(restore: Restore, saved: ExtractedBackup) -> str:
     """Test the services, a login, a message and the folders. Return what was found."""
-    machine, site = restore.machine, saved.site
+    machine = restore.machine
+    site = saved.site
     settings, _ = watch_settings.read(saved.files)
     user = settings.test_user or settings.test_mailbox
     if not user or not settings.test_password:
@@ -104,7 +105,9 @@ def log_in(machine: Machine, address: str, user: str, password: str) -> ImapClie
 
 def deliver(machine: Machine, client: ImapClient, address: str, recipient: str) -> str:
     """Send a message through the MTA and its filters, wait for it, and return a remark."""
-    message, way, deferral = mailbox.test_message(recipient), "", ""
+    message = mailbox.test_message(recipient)
+    way = ""
+    deferral = ""
     deadline = machine.clock.monotonic() + ARRIVAL_TIMEOUT
     while True:
         try:

@@ -30,7 +30,8 @@ from mailha.sync.selection import ancestors
 from mailha.tasks import description
 
 DIRECTORY = "/var/backups/mailha-spare"
-MIRROR, SCRATCH = f"{DIRECTORY}/mirror", f"{DIRECTORY}/scratch"
+MIRROR = f"{DIRECTORY}/mirror"
+SCRATCH = f"{DIRECTORY}/scratch"
 
 LOCK = f"{STATE_DIRECTORY}/copies.lock"
 
@@ -45,7 +46,8 @@ FULL_PERCENT = 90
 MAX_LINKS = 60000
 """A file with more names is near the limit of ext4 and Btrfs."""
 
-_TIME_FORMAT, _NAME = "%Y-%m-%d-%H%M%S", r"\d{4}-\d\d-\d\d-\d{6}"
+_TIME_FORMAT = "%Y-%m-%d-%H%M%S"
+_NAME = r"\d{4}-\d\d-\d\d-\d{6}"
 
 
 def finished(machine: Machine) -> list[str]:
@@ -101,7 +103,8 @@ def close_mirror(machine: Machine) -> None:
 def store(machine: Machine, needed: Collection[str]) -> None:
     """Make a finished copy from a closed mirror. needed: the copies that must not expire."""
     for name in arrived(machine):
-        source, older = f"{MIRROR}-{name}", finished(machine)
+        source = f"{MIRROR}-{name}"
+        older = finished(machine)
         if name not in older:
             _delete(machine, SCRATCH)
             for old in sorted(set(older) - kept([*older, name]) - set(needed)):
@@ -114,7 +117,8 @@ def store(machine: Machine, needed: Collection[str]) -> None:
 
 
 def _copy_to_scratch(machine: Machine, source: str, older: list[str]) -> None:
-    node, scratch = local(machine), machine.root + SCRATCH
+    node = local(machine)
+    scratch = machine.root + SCRATCH
     links = [f"--link-dest={machine.root}{DIRECTORY}/{newest}" for newest in older[-1:]]
     paths = ["--", f"{machine.root}{source}/", scratch]
     run = functools.partial(node.attempt, timeout=COPY_TIMEOUT, watched="storing the copy")
@@ -157,7 +161,8 @@ def delete_all(machine: Machine) -> None:
 def _delete_former_paths(machine: Machine, mirror: str) -> None:
     """Delete what has left the site. rsync deletes only within the paths that it is given."""
     paths = {*description.read(Machine(machine.root + mirror)).paths, layout.DIRECTORY}
-    parents, pending = set(ancestors(paths)), [""]
+    parents = set(ancestors(paths))
+    pending = [""]
     for directory in pending:
         for entry in list(os.scandir(machine.root + mirror + directory)):
             path = f"{directory}/{entry.name}"

@@ -229,7 +229,8 @@ def _require_unchanged(machine: Machine, shown: View) -> None:
 
 def _copy(machine: Machine, terminal: Terminal, link: sending.SpareLink) -> None:
     """Send a copy that begins after this call, and wait for it."""
-    node, asked = local(machine), machine.clock.wall()
+    node = local(machine)
+    asked = machine.clock.wall()
 
     def wait() -> None:
         wait_until(COPY_TIMEOUT, lambda: not units.running(node, [sending.UNIT]))

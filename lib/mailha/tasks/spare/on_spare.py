@@ -59,10 +59,13 @@ def prove(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
 
 def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Show the state, and list the copies."""
-    now, record, present = machine.clock.wall(), proof.read(machine), state.read(machine)
+    now = machine.clock.wall()
+    record = proof.read(machine)
+    present = state.read(machine)
     role = _ROLES.get(present, "This machine has taken over from the pair at {}.")
     terminal.say(role.format(_pair(machine).addresses[0]))
-    rows, newest = [["COPY", "HAS THE MAIL UNTIL", "TEST PASSED"]], None
+    rows = [["COPY", "HAS THE MAIL UNTIL", "TEST PASSED"]]
+    newest = None
     for name in serving.complete_copies(machine):
         newest = description.read(serving.open_copy(machine, name))
         proved = when(record.proved, now) if record.proved and name == record.proved_copy else ""
@@ -183,7 +186,8 @@ def show_takeover(machine: Machine, terminal: Terminal, options: argparse.Namesp
 
 
 def _describe_takeover(machine: Machine, terminal: Terminal, choice: Choice) -> None:
-    now, record = machine.clock.wall(), proof.read(machine)
+    now = machine.clock.wall()
+    record = proof.read(machine)
     described = description.read(serving.open_copy(machine, choice.copy))
     made = described.time
     terminal.say(
@@ -219,7 +223,8 @@ def _warn_about_gaps(terminal: Terminal, described: Description) -> None:
 
 def _show_dns_changes(machine: Machine, terminal: Terminal, addresses: list[str]) -> None:
     """addresses: those at which the site serves, the main one first."""
-    main, lost = addresses[0], [ip for ip in _pair(machine).addresses if ip not in addresses]
+    main = addresses[0]
+    lost = [ip for ip in _pair(machine).addresses if ip not in addresses]
     terminal.say()
     if not lost:
         terminal.say("The site has kept its addresses, so the DNS needs no change.")

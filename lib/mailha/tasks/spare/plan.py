@@ -35,7 +35,8 @@ finished copies, the mirror, and the dump that is arriving."""
 
 def require_suitable_pair(machine: Machine) -> Contents:
     """Return the site list. Raises errors.Failed unless a spare could restore and test a copy."""
-    site, (settings, _) = layout.read_site_list(machine), watch_settings.read(machine)
+    site = layout.read_site_list(machine)
+    (settings, _) = watch_settings.read(machine)
     instead = "send a backup to the second location with 'mailha backup'"
     if not site.group:
         raise errors.Failed(
@@ -62,7 +63,8 @@ def require_suitable_pair(machine: Machine) -> Contents:
 
 def describe(machine: Machine, view: View, host: Node, interval: int) -> Iterator[str]:
     """Check a machine, and yield the items of the plan. Raises errors.Failed."""
-    site, here = require_suitable_pair(machine), local(machine)
+    site = require_suitable_pair(machine)
+    here = local(machine)
     preflight.require_tools([here, host])
     disk = os.path.dirname(sending.keys_directory(machine, view))
     [usage] = space.measure(machine, [disk], TIMEOUT)
@@ -103,7 +105,9 @@ def require_fresh(
 
     used: the size of all data. databases: the part of it that arrives as dumps.
     """
-    node, pair, again = local(machine), receiving.read_pair(machine), "use a fresh machine"
+    node = local(machine)
+    pair = receiving.read_pair(machine)
+    again = "use a fresh machine"
     if preflight.has_mail_server(machine):
         raise errors.Failed("this machine already has a mail server", remedy=again)
     if corosync.has_resources(node):
@@ -198,7 +202,8 @@ def new_target(machine: Machine, host: Node, interval: int) -> Target:
     for name in fnmatch.filter(host.names("/etc/ssh"), "ssh_host_*_key.pub"):
         host_keys.append(" ".join(host.run(["cat", f"/etc/ssh/{name}"]).split()[:2]))
     # The other node may lack the administrator's ssh_config.
-    config, since = keys.ssh_settings(local(machine), host.address), int(machine.clock.wall())
+    config = keys.ssh_settings(local(machine), host.address)
+    since = int(machine.clock.wall())
     return Target(
         SpareSettings(config["hostname"], int(config["port"]), interval, since), host_keys
     )
@@ -241,7 +246,8 @@ def _trusted(machine: Machine, view: View) -> list[str]:
 
 
 def _trust(machine: Machine, view: View, host_keys: list[str]) -> None:
-    here, directory = local(machine), sending.keys_directory(machine, view)
+    here = local(machine)
+    directory = sending.keys_directory(machine, view)
     if not here.exists(directory):
         raise errors.Failed("the mail disk has moved", remedy="run the command on the active node")
     lines = [f"{sending.HOST_ALIAS} {key}\n" for key in dict.fromkeys(host_keys)]
@@ -250,7 +256,9 @@ def _trust(machine: Machine, view: View, host_keys: list[str]) -> None:
 
 def release(machine: Machine, view: View, settings: SpareSettings) -> str:
     """End the copies, and delete the pair's key. Return a warning. Raises errors.Failed."""
-    here, directory, warning = local(machine), sending.keys_directory(machine, view), ""
+    here = local(machine)
+    directory = sending.keys_directory(machine, view)
+    warning = ""
     try:
         sending.SpareLink(machine, view, settings).ask(receiving.LEAVE)
     except errors.Failed as error:

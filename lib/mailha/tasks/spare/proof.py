@@ -19,9 +19,11 @@ from mailha.tasks.spare import copies
 
 UNIT = "mailha-spare-proof.service"
 
-RECORD, LOCK = f"{STATE_DIRECTORY}/proof.json", f"{STATE_DIRECTORY}/proof.lock"
+RECORD = f"{STATE_DIRECTORY}/proof.json"
+LOCK = f"{STATE_DIRECTORY}/proof.lock"
 
-INTERVAL, RETRY_INTERVAL = 86400.0, 3600.0
+INTERVAL = 86400.0
+RETRY_INTERVAL = 3600.0
 
 
 @dataclass
@@ -70,13 +72,15 @@ def exclusive(machine: Machine) -> Iterator[None]:
 def prove(machine: Machine, ignored: Sequence[str]) -> str:
     """Test the newest copy, record the result, and return its name. Raises errors.Failed."""
     with exclusive(machine):
-        record, names = read(machine), copies.finished(machine)
+        record = read(machine)
+        names = copies.finished(machine)
         if not names:
             raise errors.Failed(
                 "this spare has no finished copy yet",
                 remedy="run 'mailha spare --copy' on the active node",
             )
-        record.begun, record.copy = machine.clock.wall(), names[-1]
+        record.begun = machine.clock.wall()
+        record.copy = names[-1]
         record.ignored = list(ignored)
         documents.write(machine, RECORD, record)
         try:
@@ -85,7 +89,9 @@ def prove(machine: Machine, ignored: Sequence[str]) -> str:
             record.failure = errors.one_line(str(error))
             documents.write(machine, RECORD, record)
             raise
-        record.failure, record.proved, record.proved_copy = "", machine.clock.wall(), record.copy
+        record.failure = ""
+        record.proved = machine.clock.wall()
+        record.proved_copy = record.copy
         documents.write(machine, RECORD, record)
     return record.copy
 

@@ -26,13 +26,18 @@ from mailha.steps import units
 from mailha.tasks import arguments, unit
 from mailha.tasks.spare import copies, proof
 
-STATE, BEGIN, FINISH, LEAVE = "state", "begin", "finish", "leave"
+STATE = "state"
+BEGIN = "begin"
+FINISH = "finish"
+LEAVE = "leave"
 
 MODULE = "mirror"
 
-STORE_UNIT, RECEIVER = "mailha-spare-store.service", "mailha-spare-receiver"
+STORE_UNIT = "mailha-spare-store.service"
+RECEIVER = "mailha-spare-receiver"
 
-PAIR, SERVING = f"{STATE_DIRECTORY}/pair.json", f"{STATE_DIRECTORY}/serving"
+PAIR = f"{STATE_DIRECTORY}/pair.json"
+SERVING = f"{STATE_DIRECTORY}/serving"
 RSYNCD_FILE = f"{STATE_DIRECTORY}/rsyncd.conf"
 
 FULL = f"{RUN_DIRECTORY}/full"
@@ -163,7 +168,8 @@ def state(machine: Machine) -> SpareState:
     record = proof.read(machine)
     workers = [process.pid for process in machine.processes.find_named(["rsync", "rm"])]
     reply = SpareState(record.proved, record.failure, is_busy, is_serving(machine))
-    reply.release, reply.work = mailha.__version__, stalls.work_of(machine, workers)
+    reply.release = mailha.__version__
+    reply.work = stalls.work_of(machine, workers)
     if machine.files.is_locked(proof.LOCK):
         with contextlib.suppress(errors.Failed):
             reply.activity = machine.files.text(unit.LOG).strip().rpartition("\n")[2]

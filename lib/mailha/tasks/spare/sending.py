@@ -51,7 +51,9 @@ class SpareLink:
     """The pair's restricted login to the spare. The methods raise errors.Failed."""
 
     def __init__(self, machine: Machine, view: View, settings: SpareSettings) -> None:
-        self._machine, self._view, self.settings = machine, view, settings
+        self._machine = machine
+        self._view = view
+        self.settings = settings
         keys = keys_directory(machine, view)
         options = ["BatchMode=yes", "IdentitiesOnly=yes", "IdentityAgent=none", "Compression=yes"]
         options += ["ConnectTimeout=30", "ServerAliveInterval=15", "ServerAliveCountMax=4"]
@@ -156,7 +158,8 @@ def send(machine: Machine, view: View, link: SpareLink, say: Reporter) -> None:
         described = SpareCopy(machine, view, link.ssh, link.work, say).transfer()
         contact.state = link.ask(receiving.FINISH)
         _require_receiving(contact.state)
-        contact.copied, contact.failure = contact.begun, ""
+        contact.copied = contact.begun
+        contact.failure = ""
         contact.failed_dumps = described.failed_dumps
         contact.unsettled = errors.printable(errors.join_names(described.unsettled))
     except errors.MailhaError as error:

@@ -84,7 +84,8 @@ def choose(machine: Machine, pair: PairRecord, name: str, address: str) -> Choic
     begun = documents.read(machine, RESTORE_RECORD, BegunRestore)
     if begun and begun.is_opening and receiving.is_serving(machine):
         last = Choice(os.path.basename(begun.directory), begun.address or pair.addresses[0])
-        name, address = name or last.copy, address or last.address
+        name = name or last.copy
+        address = address or last.address
         is_copy_fixed = machine.files.exists(RESTORED) or bool(unit.running_task(machine))
         is_address_fixed = is_copy_fixed or "address" in begun.done
         if (is_copy_fixed and name != last.copy) or (is_address_fixed and address != last.address):

@@ -57,8 +57,12 @@ class Snapshot:
         since: float,
         poll: Callable[[], None],
     ) -> None:
-        self._clock, self._tops, self._target = machine.clock, tops, os.path.realpath(target)
-        self._since, self._poll, self._polled_at = since, poll, machine.clock.monotonic()
+        self._clock = machine.clock
+        self._tops = tops
+        self._target = os.path.realpath(target)
+        self._since = since
+        self._poll = poll
+        self._polled_at = machine.clock.monotonic()
         self.room = shutil.disk_usage(target).free // 2
         self.taken: list[str] = []
         self.unsettled: list[str] = []
@@ -86,7 +90,8 @@ class Snapshot:
             on_failure.callback(_delete, self._target + path, copied)
             while self._clock.monotonic() < deadline:
                 self.poll_if_due()
-                quiet_since, before = self._clock.wall() - CLOCK_TICK, self._list(source, path)
+                quiet_since = self._clock.wall() - CLOCK_TICK
+                before = self._list(source, path)
                 wanted = self._wanted(before)
                 size = sum(status.st_size for status in wanted.values())
                 if size > min(MAX_SIZE, self.room):

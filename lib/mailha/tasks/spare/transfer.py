@@ -85,7 +85,9 @@ class SpareCopy(saving.Backup):
             databases.append(database._replace(file=f"{DUMPS}/{os.path.basename(database.file)}"))
         plan = plan._replace(databases=databases, ban="", unit=CLEANUP_UNIT, directory=DUMPS)
         super().__init__(machine, plan, say)
-        self._view, self._ssh, self._spare_work = view, ssh, spare_work
+        self._view = view
+        self._ssh = ssh
+        self._spare_work = spare_work
         # No restore uses what another one has set aside, and it is as large as the site.
         self._paths = []
         for path in plan.described.paths:
@@ -101,7 +103,8 @@ class SpareCopy(saving.Backup):
         """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt."""
         described = self._description
         with self.running():
-            since, before = self._now(), description.take_sample(self._machine, described)
+            since = self._now()
+            before = description.take_sample(self._machine, described)
             waiting = self._data_directories()
             self._database_rules = changes.without_contents(waiting.values())
             self._rsync(["--relative", "--delete", "--", *self._paths], self._database_rules)
@@ -134,7 +137,8 @@ class SpareCopy(saving.Backup):
 
     def _describe_machine(self) -> None:
         """Add the packages and the firewalls. That takes seconds, so the result is kept."""
-        machine, described = self._machine, self._description
+        machine = self._machine
+        described = self._description
         known = documents.read(machine, MACHINE_FACTS, Description)
         if known and 0 <= described.time - known.time < MAX_FACTS_AGE:
             search = ["find", *_FACTS_SOURCES, "-newerct", f"@{known.time - _TIMESTAMP_STEP:.3f}"]
@@ -193,7 +197,8 @@ class SpareCopy(saving.Backup):
         """
         moving: changes.Places = {}
         for number in range(MAX_ADDING_PASSES):
-            begun, found = self._now(), self._search(since)
+            begun = self._now()
+            found = self._search(since)
             moving = found.moved(moving) if number else found.places
             rules = [*changes.without_indexes(), changes.ANY_FILE]
             new_directories = self._send_below(found.paths, "--ignore-existing", rules)
