@@ -21,7 +21,7 @@ from mailha.products.postfix.postqueue import QueuedMail
 from mailha.services.contents import Contents
 from mailha.steps import configuration, runner
 from mailha.tasks import description
-from mailha.tasks.restore import earlier, on_machine, on_pair, places, queues
+from mailha.tasks.restore import on_machine, on_pair, places, queues, spare_site
 from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.places import require_room
 from mailha.tasks.restore.record import EarlierSite, Restore, RestoreRecord
@@ -352,7 +352,7 @@ def test_spare_deletes_no_file_that_was_set_aside(site, on_fresh_machine):
     (site.disk / "empty").mkdir()
     (site.disk / "anna/zero").touch()
     restore, _ = on_fresh_machine()
-    earlier.remove_empty_asides(restore)
+    spare_site.remove_empty_asides(restore)
     assert os.listdir(site.disk / ASIDE) == ["anna"]
     assert tree(site.disk / ASIDE) == {"anna/2": "today", "anna/zero": ""}
 

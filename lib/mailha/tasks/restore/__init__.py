@@ -14,7 +14,7 @@ on_pair         the checks and steps for a running pair
 on_machine      the same for a fresh machine, with software, isolation and address
 services        start the site of a fresh machine, and find its dead services
 trial           the test of that site on a spare
-earlier         on a spare, the site that the previous restore has left
+spare_site      on a spare, the site that the previous restore has left
 """
 
 from mailha.tasks import HelpLine

@@ -21,13 +21,13 @@ from mailha.tasks.restore.extracted import ExtractedBackup
 _STILL_ALIVE = "if a node of the pair is running, restore there, or power it off for good"
 
 
-def choose(machine: Machine, saved: ExtractedBackup, new: str) -> list[str]:
+def choose(machine: Machine, backup: ExtractedBackup, new: str) -> list[str]:
     """Return each ADDRESS/PREFIX that this machine can have, the main one first.
 
     new: the address that replaces the main one, or "". Raises errors.Failed.
     """
-    main = address_unit.main_address(machine, saved.cib, new or saved.site.address)
-    others = [address_unit.with_prefix(machine, ip) for ip in saved.site.floating[1:]]
+    main = address_unit.main_address(machine, backup.cib, new or backup.site.address)
+    others = [address_unit.with_prefix(machine, ip) for ip in backup.site.floating[1:]]
     return [main, *filter(None, others)]
 
 
@@ -54,12 +54,12 @@ def require_unused(machine: Machine, site: Contents) -> None:
             raise errors.Failed(f"another machine has {ip}", remedy=_STILL_ALIVE)
 
 
-def add(machine: Machine, saved: ExtractedBackup, new: str) -> str:
+def add(machine: Machine, backup: ExtractedBackup, new: str) -> str:
     """Add the addresses now and at each boot, and close the ports that were closed."""
     node = local(machine)
-    chosen = choose(machine, saved, new)
+    chosen = choose(machine, backup, new)
     ips = [cidr.partition("/")[0] for cidr in chosen]
-    site = with_addresses(saved.site, chosen)
+    site = with_addresses(backup.site, chosen)
     if node.exists(SCRIPT):  # from an interrupted run
         node.attempt([SCRIPT, "stop"])
     script = address_unit.SCRIPT_TEXT
@@ -73,8 +73,8 @@ def add(machine: Machine, saved: ExtractedBackup, new: str) -> str:
     except CommandFailed as error:
         node.attempt([SCRIPT, "stop"])
         raise errors.Failed(error.reason, remedy=_STILL_ALIVE) from None
-    if saved.closed_ports:
-        node.write(closed_ports.FILE, saved.closed_ports)
+    if backup.closed_ports:
+        node.write(closed_ports.FILE, backup.closed_ports)
         own = routes.addresses_of(machine, routes.interface_for(machine, ips[0]))
         table = closed_ports.DELETE + closed_ports.table(machine, sorted({*ips, *own}))
         script += address_unit.command_line("start", ["nft", table])
@@ -86,15 +86,15 @@ def add(machine: Machine, saved: ExtractedBackup, new: str) -> str:
     node.write(address_unit.UNIT_FILE, address_unit.UNIT_TEXT.format(services=services))
     for verb in ("enable", "restart"):
         node.run(["systemctl", verb, "--quiet", address_unit.UNIT], timeout=TIMEOUT)
-    return _replace(machine, site, [ip for ip in saved.site.floating if ip not in ips])
+    return _replace(machine, site, [ip for ip in backup.site.floating if ip not in ips])
 
 
-def keep_lost(machine: Machine, saved: ExtractedBackup, new: str) -> None:
+def keep_lost(machine: Machine, backup: ExtractedBackup, new: str) -> None:
     """Let a site that serves use the addresses that add() could not give it."""
-    present = with_addresses(saved.site, choose(machine, saved, new))
-    lost = [ip for ip in saved.site.floating if ip not in present.floating]
+    present = with_addresses(backup.site, choose(machine, backup, new))
+    lost = [ip for ip in backup.site.floating if ip not in present.floating]
     if not lost_addresses.listed(machine):  # otherwise the site is using them
-        lost_addresses.keep(machine, lost, saved.site.address, present.address)
+        lost_addresses.keep(machine, lost, backup.site.address, present.address)
 
 
 def _replace(machine: Machine, site: Contents, lost: list[str]) -> str:

@@ -47,59 +47,59 @@ _TIMESTAMP_STEP = 1.0
 """Two changes of a file within so many seconds may leave the same ctime."""
 
 
-def plan(restore: Restore, saved: ExtractedBackup) -> Iterator[str]:
+def plan(restore: Restore, backup: ExtractedBackup) -> Iterator[str]:
     """Yield what the users must do. Refuse a backup with counters that cannot be raised."""
     yield counters.CLIENTS_NOTE
-    in_database = _database_counters(saved)
+    in_database = _database_counters(backup)
     problems: list[str] = []
-    if in_database and not _servers(saved, in_database):
+    if in_database and not _servers(backup, in_database):
         problems.append(
             f"{in_database.product}'s database is not in the backup, so its counters are not raised"
         )
-    if _may_have_folder_files(saved):
+    if _may_have_folder_files(backup):
         has_folders = False
-        trees = [_tree(place, saved.directory + place.saved) for place in restore.record.places]
+        trees = [_tree(place, backup.directory + place.saved) for place in restore.record.places]
         for tree in trees:
             names = {file.name for file in tree.read_all(problems)}
             has_folders = has_folders or any(FILES[name].is_of_folder for name in names)
         if not has_folders and not in_database and any(tree.has_other_uids() for tree in trees):
             problems.append(NO_FOLDERS)
-    yield from require_consent(problems, saved.ignored)
+    yield from require_consent(problems, backup.ignored)
 
 
-def steps_before_stop(restore: Restore, saved: ExtractedBackup) -> list[Step]:
+def steps_before_stop(restore: Restore, backup: ExtractedBackup) -> list[Step]:
     """Return the steps that ask a running pair for its counters."""
 
     def note() -> str:
-        if in_database := _database_counters(saved):
-            _note_database(restore, saved, in_database)
-        return _raise_copies(restore, saved) if _may_have_folder_files(saved) else ""
+        if in_database := _database_counters(backup):
+            _note_database(restore, backup, in_database)
+        return _raise_copies(restore, backup) if _may_have_folder_files(backup) else ""
 
     return [restore.step("note counters", "read the present counters", note)]
 
 
-def steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
+def steps(restore: Restore, backup: ExtractedBackup) -> list[Step]:
     """Return the steps that raise the counters of the restored data."""
     planned = []
-    if _may_have_folder_files(saved):
+    if _may_have_folder_files(backup):
         title = "raise the counters of the folders, so that no UID is used twice"
-        planned.append(restore.step("counters", title, lambda: _raise_folders(restore, saved)))
-    in_database = _database_counters(saved)
-    if in_database and _servers(saved, in_database):
-        apply = functools.partial(_raise_database, restore, saved, in_database)
+        planned.append(restore.step("counters", title, lambda: _raise_folders(restore, backup)))
+    in_database = _database_counters(backup)
+    if in_database and _servers(backup, in_database):
+        apply = functools.partial(_raise_database, restore, backup, in_database)
         planned.append(restore.step(in_database.step, in_database.title, apply))
     return planned
 
 
-def directories_in(saved: ExtractedBackup) -> Iterator[str]:
+def directories_in(backup: ExtractedBackup) -> Iterator[str]:
     """Yield the usual path of each directory in the backup that has a file with counters."""
-    for path in filter(saved.has, saved.facts.points):
-        for folder, _ in _tree(DataPlace(path, path, "", ""), saved.directory + path).find([]):
+    for path in filter(backup.has, backup.facts.points):
+        for folder, _ in _tree(DataPlace(path, path, "", ""), backup.directory + path).find([]):
             yield path + folder
 
 
-def _age(restore: Restore, saved: ExtractedBackup) -> float:
-    return restore.machine.clock.wall() - saved.facts.time
+def _age(restore: Restore, backup: ExtractedBackup) -> float:
+    return restore.machine.clock.wall() - backup.facts.time
 
 
 def _tree(place: DataPlace, top: str) -> FolderTree:
@@ -121,10 +121,10 @@ def _state(top: str, file: FoundFile) -> tuple[int, ...] | None:
     return status.st_ctime_ns, status.st_ino, status.st_size
 
 
-def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
+def _raise_copies(restore: Restore, backup: ExtractedBackup) -> str:
     """Raise the folders in WORK above the present ones, which are in use."""
     record = restore.record
-    age = _age(restore, saved)
+    age = _age(restore, backup)
     problems: list[str] = []
     refused = set()
     for number, place in enumerate(record.places):
@@ -144,13 +144,13 @@ def _raise_copies(restore: Restore, saved: ExtractedBackup) -> str:
                     refused.add(place.path + file.folder)
                 elif state and state[0] / 1e9 < settled:
                     file.compared = state
-    return "\n".join(require_consent([*problems, *skipped(refused)], saved.ignored))
+    return "\n".join(require_consent([*problems, *skipped(refused)], backup.ignored))
 
 
-def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
+def _raise_folders(restore: Restore, backup: ExtractedBackup) -> str:
     """Raise the folders in their places, unless _raise_copies() has seen the last change."""
     record = restore.record
-    age = _age(restore, saved)
+    age = _age(restore, backup)
     clock = restore.machine.clock
     deadline = clock.wall() + REREAD_TIMEOUT if restore.counter_files else math.inf
     problems: list[str] = []
@@ -172,45 +172,49 @@ def _raise_folders(restore: Restore, saved: ExtractedBackup) -> str:
                 wanted = counters.continued(file.saved if present else file.raised, present, age)
                 if not raise_file(top, file, wanted):
                     refused.add(place.path + file.folder)
-    return "\n".join(require_consent([*problems, *skipped(refused)], saved.ignored))
+    return "\n".join(require_consent([*problems, *skipped(refused)], backup.ignored))
 
 
-def _database_counters(saved: ExtractedBackup) -> DatabaseCounters | None:
+def _database_counters(backup: ExtractedBackup) -> DatabaseCounters | None:
     """Return the counters that the backup's mail server keeps in a database, if any."""
-    return counters_in_database(list(all_resources(saved.cib)))
+    return counters_in_database(list(all_resources(backup.cib)))
 
 
-def _servers(saved: ExtractedBackup, in_database: DatabaseCounters) -> Sequence[str]:
+def _servers(backup: ExtractedBackup, in_database: DatabaseCounters) -> Sequence[str]:
     """Return the names of the backup's database servers that may have these counters."""
     kind = dumps.kind_of(in_database.kind)
-    names = [name for name in saved.facts.dumps if dumps.kind_of(name) is kind]
+    names = [name for name in backup.facts.dumps if dumps.kind_of(name) is kind]
     return in_database.choose_servers(names)
 
 
-def _may_have_folder_files(saved: ExtractedBackup) -> bool:
-    in_database = _database_counters(saved)
-    return not in_database or in_database.has_folder_files or not _servers(saved, in_database)
+def _may_have_folder_files(backup: ExtractedBackup) -> bool:
+    in_database = _database_counters(backup)
+    return not in_database or in_database.has_folder_files or not _servers(backup, in_database)
 
 
-def _note_database(restore: Restore, saved: ExtractedBackup, in_database: DatabaseCounters) -> None:
+def _note_database(
+    restore: Restore, backup: ExtractedBackup, in_database: DatabaseCounters
+) -> None:
     """Put the counters of the running database into the record."""
-    for name in _servers(saved, in_database):
+    for name in _servers(backup, in_database):
         # A damaged database may be the reason for the restore. The gap covers its counters.
         with contextlib.suppress(errors.Failed):
             run = functools.partial(query, restore.machine, name, in_database.database)
             restore.record.counters.update(in_database.read(restore.machine, run))
 
 
-def _raise_database(restore: Restore, saved: ExtractedBackup, in_database: DatabaseCounters) -> str:
+def _raise_database(
+    restore: Restore, backup: ExtractedBackup, in_database: DatabaseCounters
+) -> str:
     """Raise the counters of the restored database, which is stopped."""
 
     def run(name: str, statements: str) -> str:
-        command = databases.as_owner(restore, saved, name, "change")
+        command = databases.as_owner(restore, backup, name, "change")
         return change(restore.machine, command, in_database.database, statements)
 
-    names = _servers(saved, in_database)
+    names = _servers(backup, in_database)
     seen = restore.record.counters
-    age = _age(restore, saved)
+    age = _age(restore, backup)
     problems = []
     for name in names:
         try:
@@ -218,7 +222,7 @@ def _raise_database(restore: Restore, saved: ExtractedBackup, in_database: Datab
         except errors.Failed as error:
             problem = f"cannot raise {in_database.product}'s counters {error.reason}"
             # The database may be in another one of these servers.
-            if name not in saved.ignored and in_database.missing_text not in error.reason:
+            if name not in backup.ignored and in_database.missing_text not in error.reason:
                 raise errors.Failed(
                     f"{problem}; {in_database.harm}" if in_database.harm else problem,
                     remedy=f"fix that; or restore with --ignore {name}, and follow {MANUAL}",
@@ -226,5 +230,5 @@ def _raise_database(restore: Restore, saved: ExtractedBackup, in_database: Datab
             problems.append(problem)
     if len(problems) < len(names):
         return ""
-    is_accepted = not set(names).isdisjoint(saved.ignored)
-    return "\n".join(require_consent(problems[:1], [NAME] if is_accepted else saved.ignored))
+    is_accepted = not set(names).isdisjoint(backup.ignored)
+    return "\n".join(require_consent(problems[:1], [NAME] if is_accepted else backup.ignored))

@@ -24,15 +24,15 @@ from mailha.tasks.restore.record import DataPlace, Restore
 _WITH_INPUT = 'file=$1; shift; exec "$@" <"$file"'
 
 
-def load(restore: Restore, saved: ExtractedBackup, name: str) -> str:
+def load(restore: Restore, backup: ExtractedBackup, name: str) -> str:
     """Replace the files of a database, which was running, with its dump. Return warnings."""
     try:
-        command = as_owner(restore, saved, name, "load")
-        file = saved.dump_file(name)
+        command = as_owner(restore, backup, name, "load")
+        file = backup.dump_file(name)
         output = restore.node.script(_WITH_INPUT, file, *command, timeout=COPY_TIMEOUT)
     except CommandFailed as error:
         remedy = f"fix that; or restore with --ignore {name}, and load the dump yourself"
-        if name in saved.facts.omitted:
+        if name in backup.facts.omitted:
             remedy = f"fix that; or correct the dump, and restore with --ignore {name}"
         problem = f"cannot load the dump of {name} {error.reason}"
         raise errors.Failed(problem, remedy=remedy) from None
@@ -40,7 +40,7 @@ def load(restore: Restore, saved: ExtractedBackup, name: str) -> str:
 
 
 def load_sqlite(
-    saved: ExtractedBackup, top: str, copy: str, is_restored: Callable[[str], bool] = bool
+    backup: ExtractedBackup, top: str, copy: str, is_restored: Callable[[str], bool] = bool
 ) -> None:
     """Give the SQLite databases that were in use the content of their intact copies.
 
@@ -48,9 +48,9 @@ def load_sqlite(
     copy: the directory that has just got the files of `top` from the backup.
     is_restored: says whether the file at a path has come from the backup.
     """
-    if not saved.sqlite_copies:
+    if not backup.sqlite_copies:
         return
-    with tarfile.open(saved.sqlite_copies, "r:") as archive:
+    with tarfile.open(backup.sqlite_copies, "r:") as archive:
         for member in archive:
             path = f"/{member.name}"
             content = archive.extractfile(member)
@@ -79,7 +79,7 @@ def _overwrite_database(directory: int, name: str, content: IO[bytes]) -> None:
             os.unlink(side_file, dir_fd=directory)
 
 
-def as_owner(restore: Restore, saved: ExtractedBackup, name: str, action: str) -> list[str]:
+def as_owner(restore: Restore, backup: ExtractedBackup, name: str, action: str) -> list[str]:
     """Return the command for the action `load` or `change` of mailha.products.dumps.
 
     Raises CommandFailed unless all files of the database have come from the backup.
@@ -89,7 +89,7 @@ def as_owner(restore: Restore, saved: ExtractedBackup, name: str, action: str) -
         if not any(_is_restored(place, directory) for place in restore.record.places):
             raise CommandFailed(f"because {directory} has not come from the backup")
 
-    dump = saved.dump_file(name)
+    dump = backup.dump_file(name)
     return databases.as_owner(restore.machine, name, action, dump, require_restored)
 
 

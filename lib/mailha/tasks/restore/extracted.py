@@ -189,8 +189,8 @@ class ExtractedBackup:
 
     def has(self, path: str) -> bool:
         """Return True if the backup has a directory, and no link leads to it."""
-        saved = self.directory + path
-        return os.path.isdir(saved) and os.path.realpath(saved) == saved
+        copy = self.directory + path
+        return os.path.isdir(copy) and os.path.realpath(copy) == copy
 
     def owner_of(self, path: str) -> int:
         """Return the uid of a directory. The backup program may have got only its contents."""
@@ -283,21 +283,21 @@ class ExtractedBackup:
     def newer_products(self, machine: Machine) -> dict[Product, Version]:
         """Refuse software that must not open the data. Return that which will convert them."""
         newer = {}
-        for path, product, saved in self._last_runs():
+        for path, product, last_version in self._last_runs():
             with contextlib.suppress(errors.NotInstalled):  # the agent knows other places
                 installed = product.installed_version(machine, layout.QUERY_TIMEOUT)
                 problem = (
-                    f"the backup has the data of {product.name} {saved}, but {installed} is "
+                    f"the backup has the data of {product.name} {last_version}, but {installed} is "
                     "installed"
                 )
                 # The versions of one release of MariaDB read each other's data.
-                is_equivalent = product is MARIADB and installed.release == saved.release
-                if installed.older(saved) and not is_equivalent:
+                is_equivalent = product is MARIADB and installed.release == last_version.release
+                if installed.older(last_version) and not is_equivalent:
                     remedy = _update_remedy(machine, product)
                     if _owner(self.files, path) == os.geteuid():
                         raise errors.Failed(problem, remedy=remedy)
                     self.refuse(path, problem, remedy, "distrust the record, which is not root's,")
-                if product.needs_approval(installed, saved):
+                if product.needs_approval(installed, last_version):
                     self.refuse(VERSION, problem, "install that release", "let it convert the data")
                     newer[product] = installed
         return newer

@@ -47,10 +47,10 @@ def require_possible(node: Node) -> None:
         )
 
 
-def described_units(machine: Machine, saved: ExtractedBackup) -> set[str]:
+def described_units(machine: Machine, backup: ExtractedBackup) -> set[str]:
     """Return the units that the backup gives to the site, whether or not they ran."""
-    site = saved.site
-    further = set(saved.facts.units) - _own_units(machine)
+    site = backup.site
+    further = set(backup.facts.units) - _own_units(machine)
     return {*site.guarded, *(unit.name for unit in site.units), *further}
 
 
@@ -61,26 +61,26 @@ def _own_units(machine: Machine) -> set[str]:
     return {unit.name for unit in found if unit.of_system or unit.is_prerequisite}
 
 
-def hold(machine: Machine, saved: ExtractedBackup) -> None:
+def hold(machine: Machine, backup: ExtractedBackup) -> None:
     """Stop all units that the backup brings, and keep them from starting."""
-    names = described_units(machine, saved) | _packaged_units(machine, saved)
-    if saved.files.files.exists(_RC_LOCAL) and _RC_LOCAL not in saved.site.machine:
+    names = described_units(machine, backup) | _packaged_units(machine, backup)
+    if backup.files.files.exists(_RC_LOCAL) and _RC_LOCAL not in backup.site.machine:
         names.add("rc-local.service")
     machine.files.write_atomic(ISOLATED, b"")
-    _write(machine, saved.site, names, names)
+    _write(machine, backup.site, names, names)
     units.stop(local(machine), names)
     lost_addresses.remove(local(machine))
 
 
-def allow_local_use(machine: Machine, saved: ExtractedBackup) -> None:
+def allow_local_use(machine: Machine, backup: ExtractedBackup) -> None:
     """Let the services start, but neither the jobs nor the units that setup has not seen."""
-    site = saved.site
+    site = backup.site
     own = machine.sockets.local_addresses()
     lost = lost_addresses.keep(machine, [ip for ip in site.floating if ip not in own])
-    held = {*(unit.name for unit in site.of_part(JOBS)), *saved.facts.new_units}
-    allowed = [*saved.facts.networks, *sorted(lost)]
+    held = {*(unit.name for unit in site.of_part(JOBS)), *backup.facts.new_units}
+    allowed = [*backup.facts.networks, *sorted(lost)]
     _write(
-        machine, site, described_units(machine, saved), held, allowed, needs_addresses=bool(lost)
+        machine, site, described_units(machine, backup), held, allowed, needs_addresses=bool(lost)
     )
 
 
@@ -121,13 +121,13 @@ def release_jobs(machine: Machine) -> None:
         machine.files.remove(UNREPAIRED)
 
 
-def _packaged_units(machine: Machine, saved: ExtractedBackup) -> set[str]:
+def _packaged_units(machine: Machine, backup: ExtractedBackup) -> set[str]:
     """Return the units of the site's packages here. A backup of 1.4 does not list them."""
-    packages = saved.facts.software.get("packages", {})
+    packages = backup.facts.software.get("packages", {})
     installed = site_units.installed(machine, PackageDatabase(machine))
     sources = {name: package.source for name, package in installed.items() if package}
     of_site = {package["source"] for package in packages.values() if package["kind"] == SITE}
-    of_site.difference_update(map(sources.get, saved.site.both))
+    of_site.difference_update(map(sources.get, backup.site.both))
     return {name for name, source in sources.items() if source in of_site} - _own_units(machine)
 
 

@@ -31,7 +31,6 @@ from mailha.tasks import preflight
 from mailha.tasks.restore import (
     address,
     databases,
-    earlier,
     isolation,
     places,
     queues,
@@ -39,6 +38,7 @@ from mailha.tasks.restore import (
     repair,
     services,
     software,
+    spare_site,
     trial,
 )
 from mailha.tasks.restore.extracted import ExtractedBackup
@@ -64,42 +64,42 @@ class MachineRestore(Restore):
         self.node.make_directory(DIRECTORY)
         record.write(self.machine.root + DIRECTORY, self.record)
 
-    def plan(self, saved: ExtractedBackup) -> Iterator[str]:
+    def plan(self, backup: ExtractedBackup) -> Iterator[str]:
         """Complete a new record. Yield what the administrator must know."""
         self.require_fresh()
-        yield from saved.require_paths(saved.facts.paths)
-        if not saved.site.group:
+        yield from backup.require_paths(backup.facts.paths)
+        if not backup.site.group:
             raise errors.Failed(
                 f"the backup lacks {contents.FILE}, so the site's units and packages are unknown",
                 remedy="build the cluster again as before, and run this command on its active node",
             )
-        self._choose_places(saved)
+        self._choose_places(backup)
         remedy = "mount a larger disk there, or extract the backup to another disk"
         if not (self.record.earlier and self.record.earlier.sources):
-            places.require_room(self.machine, self.record, saved.facts, remedy)
+            places.require_room(self.machine, self.record, backup.facts, remedy)
         directories = " ".join(place.path for place in self.record.places)
-        yield f"This machine becomes the mail server. It gets from {saved.title}: {directories}"
-        changes = users.plan(self.node, self.node, backup=saved.directory)
+        yield f"This machine becomes the mail server. It gets from {backup.title}: {directories}"
+        changes = users.plan(self.node, self.node, backup=backup.directory)
         if changes.renumber:
             yield f"These accounts get new ids: {', '.join(changes.renumber)}."
-        yield from software.plan(self.machine, saved, self.record)
-        for text in sudo_rules.describe(saved.sudo_rules):
+        yield from software.plan(self.machine, backup, self.record)
+        for text in sudo_rules.describe(backup.sudo_rules):
             yield f"sudo, for the site's accounts: {text}"
-        left = {*saved.site.machine, *saved.facts.software.get("snaps", ())}
-        if left := left.union(*saved.site.local.values()):
+        left = {*backup.site.machine, *backup.facts.software.get("snaps", ())}
+        if left := left.union(*backup.site.local.values()):
             yield f"These belonged to a machine, and are not restored: {' '.join(sorted(left))}"
-        if new := saved.facts.new_units:
+        if new := backup.facts.new_units:
             yield (
                 f"warning: the pair has run {errors.join_names(new)} only since its last 'mailha "
                 "setup'. Such a unit starts only with --pair-is-gone, and may lack its data"
             )
-        if not saved.facts.software:
+        if not backup.facts.software:
             yield (
                 "warning: the backup does not list all packages, and lacks the log paths and the "
                 "firewalls. Plugins such as dovecot-lmtpd or postfix-mysql may be missing. Install "
                 "them, and test the isolated site, before you use --pair-is-gone"
             )
-        elif absent := sorted(set(saved.site.nodes).difference(saved.facts.firewalls)):
+        elif absent := sorted(set(backup.site.nodes).difference(backup.facts.firewalls)):
             yield f"warning: the backup lacks the firewall of {errors.join_names(absent)}"
 
     def require_fresh(self) -> None:
@@ -110,121 +110,123 @@ class MachineRestore(Restore):
                 remedy="restore on a freshly installed machine",
             )
 
-    def _choose_places(self, saved: ExtractedBackup) -> None:
-        points = dict(saved.facts.points)
-        shared = queues.shared(saved.cib)
+    def _choose_places(self, backup: ExtractedBackup) -> None:
+        points = dict(backup.facts.points)
+        shared = queues.shared(backup.cib)
         for mount in filter(is_volume, mounts.mounts(self.machine)):
             # This machine may have a separate disk for a part of a directory.
             path = mount.mount_point
-            if is_within(path, points) and not is_within(path, saved.site.machine):
+            if is_within(path, points) and not is_within(path, backup.site.machine):
                 points.setdefault(path, "")
-        spared = [*points, *points.values(), *shared, *saved.site.machine, saved.directory]
+        spared = [*points, *points.values(), *shared, *backup.site.machine, backup.directory]
         homes = users.read(self.node).users
         keys = [f"{homes[name].home}/.ssh" for name in administrators(self.machine)]
         spared += filter(os.path.exists, keys)
         for path in ALWAYS_MOVING.intersection(points):  # the machine's own entries stay
-            brought = {f"{path}/{name}" for name in saved.files.files.names(path)}
+            brought = {f"{path}/{name}" for name in backup.files.files.names(path)}
             if self.record.earlier:
-                brought = earlier.add_entries(self.record.earlier, brought)
+                brought = spare_site.add_entries(self.record.earlier, brought)
             spared += {f"{path}/{name}" for name in self.machine.files.names(path)} - brought
-        for path in filter(saved.has, sorted({*filter(layout.has_data, points), *shared})):
+        for path in filter(backup.has, sorted({*filter(layout.has_data, points), *shared})):
             target = DEFAULT_QUEUE if path in shared else path
             source = os.path.realpath(target)
-            copy = saved.directory + path
+            copy = backup.directory + path
             place = places.new_place(self.machine, target, source, spared, copy)
             place.saved = path
             self.record.places.append(place)
 
-    def require_safe(self, saved: ExtractedBackup) -> None:
+    def require_safe(self, backup: ExtractedBackup) -> None:
         """Raise errors.Failed unless this run can leave a living pair alone."""
         if not self.record.is_opening:
             isolation.require_possible(self.node)
         elif not self.node.exists(RESTORED):
-            address.choose(self.machine, saved, self.record.address)
+            address.choose(self.machine, backup, self.record.address)
             if not self.record.earlier:  # in a spare's network, another machine may have it
-                address.require_unused(self.machine, saved.site)
+                address.require_unused(self.machine, backup.site)
 
-    def steps(self, saved: ExtractedBackup) -> list[Step]:
+    def steps(self, backup: ExtractedBackup) -> list[Step]:
         """Return the steps. Accounts precede packages, which would take their ids."""
         machine = self.machine
-        site = saved.site
+        site = backup.site
         step = self.step
         steps = []
         is_open = self.node.exists(RESTORED)
         if not is_open:
             title = "keep the site's services and jobs from running"
-            steps.append(step("", title, lambda: self._hold(saved)))
+            steps.append(step("", title, lambda: self._hold(backup)))
         # The copies on a spare share their files.
-        copies = os.path.dirname(saved.directory) if self.record.earlier else ""
-        create = users.CreateUsers(self.node, self.node, backup=saved.directory, spared=copies)
+        copies = os.path.dirname(backup.directory) if self.record.earlier else ""
+        create = users.CreateUsers(self.node, self.node, backup=backup.directory, spared=copies)
         steps += [
             step("accounts", create.title, create.apply),
-            step("packages", "install the packages", lambda: self._install(saved)),
-            step("configuration", "restore the configuration", lambda: self._configure(saved)),
+            step("packages", "install the packages", lambda: self._install(backup)),
+            step("configuration", "restore the configuration", lambda: self._configure(backup)),
         ]
         if self.record.earlier:
-            reuse = functools.partial(earlier.reuse_data, self, self.record.earlier)
+            reuse = functools.partial(spare_site.reuse_data, self, self.record.earlier)
             steps.append(step("reuse", "reuse the data of the previous copy", reuse))
         steps += [
-            places.copy_step(self, saved),
-            *places.exchange_steps(self, saved),
+            places.copy_step(self, backup),
+            *places.exchange_steps(self, backup),
             step(
-                "units", "create the log paths, and enable the units", lambda: self._enable(saved)
+                "units", "create the log paths, and enable the units", lambda: self._enable(backup)
             ),
         ]
         if not self.record.is_opening:
             title = "start the services, without network and without jobs"
-            steps.append(step("", title, lambda: self._start_isolated(saved)))
+            steps.append(step("", title, lambda: self._start_isolated(backup)))
             if repair.NAME not in self.record.done:
-                steps.append(step("", repair.TITLE, lambda: self._repair_for_test(saved)))
+                steps.append(step("", repair.TITLE, lambda: self._repair_for_test(backup)))
             if self.record.earlier:
-                steps.append(step("", "test the restored site", lambda: trial.run(self, saved)))
+                steps.append(step("", "test the restored site", lambda: trial.run(self, backup)))
             return steps
         if not is_open and repair.NAME not in self.record.done:
-            steps.append(step("", repair.TITLE, lambda: self._repair_in_isolation(saved)))
+            steps.append(step("", repair.TITLE, lambda: self._repair_in_isolation(backup)))
         new = self.record.address
         return [
             *steps,
-            step("address", f"add {new or site.address}", lambda: address.add(machine, saved, new)),
-            step("queue", "queue the backup's waiting mail", lambda: self._copy_queues(saved)),
-            step("open", "end the isolation", lambda: self._open(saved)),
-            step("", "start the services and the jobs", lambda: self._serve(saved)),
+            step(
+                "address", f"add {new or site.address}", lambda: address.add(machine, backup, new)
+            ),
+            step("queue", "queue the backup's waiting mail", lambda: self._copy_queues(backup)),
+            step("open", "end the isolation", lambda: self._open(backup)),
+            step("", "start the services and the jobs", lambda: self._serve(backup)),
         ]
 
-    def _hold(self, saved: ExtractedBackup) -> None:
-        isolation.hold(self.machine, saved)
+    def _hold(self, backup: ExtractedBackup) -> None:
+        isolation.hold(self.machine, backup)
         if self.record.earlier:
-            present = isolation.described_units(self.machine, saved)
-            earlier.retire_units(self, self.record.earlier, present)
+            present = isolation.described_units(self.machine, backup)
+            spare_site.retire_units(self, self.record.earlier, present)
 
-    def _open(self, saved: ExtractedBackup) -> None:
-        isolation.hold_jobs(self.machine, self._waiting_jobs(saved))
+    def _open(self, backup: ExtractedBackup) -> None:
+        isolation.hold_jobs(self.machine, self._waiting_jobs(backup))
         self.node.remove(accounts.FILE, accounts.BASE)
         isolation.end(self.machine)
 
-    def _install(self, saved: ExtractedBackup) -> str:
-        remark = software.install(self.machine, saved, self.record)
-        isolation.hold(self.machine, saved)  # another version may have other units
-        saved.newer_products(self.machine)
+    def _install(self, backup: ExtractedBackup) -> str:
+        remark = software.install(self.machine, backup, self.record)
+        isolation.hold(self.machine, backup)  # another version may have other units
+        backup.newer_products(self.machine)
         return remark
 
-    def _configure(self, saved: ExtractedBackup) -> str:
+    def _configure(self, backup: ExtractedBackup) -> str:
         machine = self.machine
         node = self.node
-        site = saved.site
+        site = backup.site
         # The operating system's accounts keep their ids here.
-        old = users.read(node, saved.directory)
+        old = users.read(node, backup.directory)
         new = users.read(node)
         owners = ["--numeric-ids"]
         for kind, before, now in (("user", old.uids, new.uids), ("group", old.gids, new.gids)):
             changed = [name for name in before if now.get(name, before[name]) != before[name]]
             pairs = ["0:0", *(f"{before[name]}:{now[name]}" for name in changed)]
             owners.append(f"--{kind}map={','.join(pairs)}")
-        saved.close_parents(machine)
-        copied = configuration.copy_from_backup(machine, saved.directory, site, owners)
-        databases.load_sqlite(saved, "", machine.root, set(copied).__contains__)
+        backup.close_parents(machine)
+        copied = configuration.copy_from_backup(machine, backup.directory, site, owners)
+        databases.load_sqlite(backup, "", machine.root, set(copied).__contains__)
         if previous := self.record.earlier:
-            earlier.discard_files(self, previous, saved, copied)
+            spare_site.discard_files(self, previous, backup, copied)
         # To setup, that directory would mean that this machine has been a standby.
         replaced = f"{DIRECTORY}/replaced"
         if previous and previous.sources:  # the machine's own files are saved already
@@ -232,108 +234,108 @@ class MachineRestore(Restore):
             node.run(["rm", "-rf", replaced])
         node.run(["mv", "-T", "--backup=numbered", configuration.OVERWRITTEN, replaced])
         # The passwords and /etc/hosts come as from a peer, even if that had this machine's name.
-        export = {**json.loads(accounts.snapshot(saved.files, site)), "node": "", "keys": {}}
+        export = {**json.loads(accounts.snapshot(backup.files, site)), "node": "", "keys": {}}
         warnings = accounts.receive(machine, site, json.dumps(export))
         if not previous:  # a spare's next merge needs them, to delete what the pair has deleted
             node.remove(accounts.FILE, accounts.BASE)
-        warnings += sudo_rules.install(machine, saved.sudo_rules)
+        warnings += sudo_rules.install(machine, backup.sudo_rules)
         if node.exists(programs.TRUSTED_TABLE):  # any host with a node's old address could relay
             node.write(programs.TRUSTED_TABLE, f"# Made by 'mailha restore'.\n{site.address} OK\n")
         with contextlib.suppress(errors.Failed):  # the load or the start reports such settings
             data_directory.pin(machine, [place.path for place in self.record.places])
-        for name, rules in saved.facts.firewalls.items():
+        for name, rules in backup.facts.firewalls.items():
             if rules:
                 node.write(f"{DIRECTORY}/firewall-{name}", rules, 0o600)
         return "\n".join(warnings)
 
-    def _enable(self, saved: ExtractedBackup) -> str:
+    def _enable(self, backup: ExtractedBackup) -> str:
         machine = self.machine
         node = self.node
-        failures = skeleton.create(machine, saved.facts.skeleton)
+        failures = skeleton.create(machine, backup.facts.skeleton)
         configuration.activate(machine)
         present = {mount.target for mount in queue_mounts.listed(node)}
-        for source, target, options in queue_mounts.listed(node, f"{saved.directory}/etc/fstab"):
+        for source, target, options in queue_mounts.listed(node, f"{backup.directory}/etc/fstab"):
             if target not in present:
                 node.attempt(["mkdir", "-p", source, target])
                 if not node.succeeds(["mount", "-o", options, source, target]):
                     failures.append(f"the mount of {source} at {target}")
                 node.edit(queue_mounts.FSTAB, "append", f"{source} {target} none {options},nofail")
-        names = services.names(saved)
+        names = services.names(backup)
         # The packages have also enabled units that the site did not run.
-        units.disable(node, isolation.described_units(machine, saved).difference(names))
+        units.disable(node, isolation.described_units(machine, backup).difference(names))
         units.enable(machine, names)
         places.remove_work(node, sorted({place.disk for place in self.record.places}))
         if self.record.earlier:
-            earlier.remove_empty_asides(self)
+            spare_site.remove_empty_asides(self)
         return f"warning: cannot create {errors.join_names(failures)}" if failures else ""
 
-    def _copy_queues(self, saved: ExtractedBackup) -> None:
-        for queue in queues.in_backup(saved):
+    def _copy_queues(self, backup: ExtractedBackup) -> None:
+        for queue in queues.in_backup(backup):
             holders = [place for place in self.record.places if is_within(queue, [place.saved])]
             for place in holders[-1:]:
                 target = place.source + queue.removeprefix(place.saved)
-                queues.copy(self.machine, saved.directory + queue, target)
+                queues.copy(self.machine, backup.directory + queue, target)
         integrity.rename_copied_messages(self.machine, units.STOP_TIMEOUT)
 
-    def _start_isolated(self, saved: ExtractedBackup) -> str:
-        isolation.allow_local_use(self.machine, saved)
+    def _start_isolated(self, backup: ExtractedBackup) -> str:
+        isolation.allow_local_use(self.machine, backup)
         isolation.confine_task(self.machine)
-        failed = services.start(self.node, saved, without=[JOBS])
-        services.require_ports(self.machine, saved, without=[JOBS])
+        failed = services.start(self.node, backup, without=[JOBS])
+        services.require_ports(self.machine, backup, without=[JOBS])
         return "\n".join(f"warning: {name} did not start; see its journal" for name in failed)
 
-    def _repair_for_test(self, saved: ExtractedBackup) -> str | None:
+    def _repair_for_test(self, backup: ExtractedBackup) -> str | None:
         """No job runs in the isolation, and --pair-is-gone repeats an incomplete repair."""
         try:
-            return self.step(repair.NAME, "", lambda: repair.repair(self.machine, saved)).apply()
+            return self.step(repair.NAME, "", lambda: repair.repair(self.machine, backup)).apply()
         except repair.Incomplete as error:
             return repair.warning(error)
 
-    def _waiting_jobs(self, saved: ExtractedBackup) -> list[str]:
+    def _waiting_jobs(self, backup: ExtractedBackup) -> list[str]:
         """Return the units that must not start yet, because one of them may purge."""
-        if repair.NAME in self.record.done or not repair.is_needed(self.machine, saved):
+        if repair.NAME in self.record.done or not repair.is_needed(self.machine, backup):
             return []
-        timers = [name for name in saved.facts.new_units if name.endswith(".timer")]
-        return [*(unit.name for unit in saved.site.of_part(JOBS)), *timers]
+        timers = [name for name in backup.facts.new_units if name.endswith(".timer")]
+        return [*(unit.name for unit in backup.site.of_part(JOBS)), *timers]
 
-    def _repair_in_isolation(self, saved: ExtractedBackup) -> str:
+    def _repair_in_isolation(self, backup: ExtractedBackup) -> str:
         """Repair before a user, a queued message or a job can reach the mail."""
-        if not repair.is_needed(self.machine, saved):
+        if not repair.is_needed(self.machine, backup):
             return ""
-        isolation.allow_local_use(self.machine, saved)
-        failed = services.start(self.node, saved, [MTA, JOBS], REPAIR_PATIENCE)
-        services.wait_for_ports(self.machine, saved, without=[MTA, JOBS])
+        isolation.allow_local_use(self.machine, backup)
+        failed = services.start(self.node, backup, [MTA, JOBS], REPAIR_PATIENCE)
+        services.wait_for_ports(self.machine, backup, without=[MTA, JOBS])
         remark = ""
         with contextlib.suppress(errors.Failed):  # _serve() tries again, and reports the error
-            remark = repair.repair(self.machine, saved)
+            remark = repair.repair(self.machine, backup)
             if not (failed and remark):
                 # The next step flushes the disks, and saves this.
                 self.record.done.append(repair.NAME)
-        isolation.hold(self.machine, saved)
+        isolation.hold(self.machine, backup)
         return remark if repair.NAME in self.record.done else ""
 
-    def _serve(self, saved: ExtractedBackup) -> str:
+    def _serve(self, backup: ExtractedBackup) -> str:
         """Start all that can start. Only a site that serves in full needs no record."""
         machine = self.machine
-        site = saved.site
-        address.keep_lost(machine, saved, self.record.address)
-        waiting = self._waiting_jobs(saved)
-        services.start(self.node, saved, without=waiting)
+        site = backup.site
+        address.keep_lost(machine, backup, self.record.address)
+        waiting = self._waiting_jobs(backup)
+        services.start(self.node, backup, without=waiting)
         remarks = []
         try:
-            services.require_ports(machine, saved, without=waiting)
+            services.require_ports(machine, backup, without=waiting)
             if repair.NAME not in self.record.done:
-                remarks.append(repair.before_jobs(machine, saved))
+                remarks.append(repair.before_jobs(machine, backup))
             isolation.release_jobs(machine)
             if waiting:
                 units.start(self.node, waiting, units.STOP_TIMEOUT)
-            remarks += services.require_running(machine, saved)
+            remarks += services.require_running(machine, backup)
         except errors.Failed as error:
             raise errors.Failed(
                 f"the site is open, but serves only in part: {error.reason}",
                 remedy=f"{error.remedy or 'fix that'}. Then run the same command again",
             ) from None
-        chosen = address.choose(machine, saved, self.record.address)
+        chosen = address.choose(machine, backup, self.record.address)
         self.node.write(RESTORED_SITE, address.with_addresses(site, chosen).to_json())
         self.node.remove(f"{DIRECTORY}/{record.NAME}")
         return "\n".join(filter(None, remarks))

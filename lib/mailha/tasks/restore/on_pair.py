@@ -80,35 +80,35 @@ class PairRestore(Restore):
         for disk in self._disks:
             os.open(disk, os.O_DIRECTORY)
 
-    def plan(self, saved: ExtractedBackup) -> Iterator[str]:
+    def plan(self, backup: ExtractedBackup) -> Iterator[str]:
         """Complete a new record. Yield what the administrator must know."""
         self._require_stoppable()
-        restored = [path for path in saved.facts.points if path in self._points]
+        restored = [path for path in backup.facts.points if path in self._points]
         restored = sorted(filter(layout.has_data, restored))
-        yield from saved.require_paths(
-            [path for path in saved.facts.paths if is_within(path, restored)]
+        yield from backup.require_paths(
+            [path for path in backup.facts.paths if is_within(path, restored)]
         )
-        restored = list(filter(saved.has, restored))
-        self._require_same_site(saved, restored)
-        saved.newer_products(self.machine)
-        self.record.queues = self._present_queues(saved)
-        spared = [*self._points, *self._points.values(), *self._site.machine, saved.directory]
+        restored = list(filter(backup.has, restored))
+        self._require_same_site(backup, restored)
+        backup.newer_products(self.machine)
+        self.record.queues = self._present_queues(backup)
+        spared = [*self._points, *self._points.values(), *self._site.machine, backup.directory]
         spared += [*self.record.queues, *queues.shared(self._cib)]
         for path in restored:
             if not is_within(path, [*self.record.queues, *queues.shared(self._cib)]):
                 source = self._points[path] or path
-                copy = saved.directory + path
+                copy = backup.directory + path
                 place = places.new_place(self.machine, path, source, spared, copy)
                 self.record.places.append(place)
         remedy = "enlarge the disk with 'mailha grow'"
-        places.require_room(self.machine, self.record, saved.facts, remedy)
+        places.require_room(self.machine, self.record, backup.facts, remedy)
         yield (
-            f"These directories return to {saved.title}: {' '.join(restored)}. Mail that was "
+            f"These directories return to {backup.title}: {' '.join(restored)}. Mail that was "
             "delivered later stays in the data that are set aside. The queue and /etc are kept. "
             "Users get no mail while the services are stopped. A finished restore cannot be undone "
             "with --undo."
         )
-        others = {*self._points, *saved.facts.points}.difference(restored)
+        others = {*self._points, *backup.facts.points}.difference(restored)
         if others := set(filter(layout.has_data, others)):
             yield (
                 "warning: these directories are not restored, because either the backup or the "
@@ -125,7 +125,7 @@ class PairRestore(Restore):
                 remedy=f"wait for it, or abort it with 'systemctl stop {layout.UNIT}'",
             )
 
-    def _require_same_site(self, saved: ExtractedBackup, restored: list[str]) -> None:
+    def _require_same_site(self, backup: ExtractedBackup, restored: list[str]) -> None:
         remedy = "restore it on a fresh machine, and copy what you need from there"
         if not restored and self._view.service.has_buddies:
             raise errors.Failed(
@@ -134,49 +134,49 @@ class PairRestore(Restore):
         if not restored:
             raise errors.Failed("the backup has no directory of this pair", remedy=remedy)
         present = layout.databases(self.machine, self._resources.members, self._site)
-        for name in sorted(saved.facts.dumps.keys() - {database.name for database in present}):
+        for name in sorted(backup.facts.dumps.keys() - {database.name for database in present}):
             # The directory of another PostgreSQL release would take the present one's place.
             if self._site.group and any(kind_of(name) is kind_of(other.name) for other in present):
                 raise errors.Failed(f"the backup is of {name}, which the pair lacks", remedy=remedy)
-        if saved.has("/etc"):
-            owners = set(map(saved.owner_of, restored))
+        if backup.has("/etc"):
+            owners = set(map(backup.owner_of, restored))
             uids = users.read(self.node).uids
-            for name, uid in users.read(self.node, saved.directory).uids.items():
+            for name, uid in users.read(self.node, backup.directory).uids.items():
                 if uid in owners and uids.get(name, uid) != uid:
                     raise errors.Failed(
                         f"{name} has uid {uid} in the backup, but {uids[name]} here", remedy=remedy
                     )
 
-    def _present_queues(self, saved: ExtractedBackup) -> list[str]:
-        queues.require_holdable(self.machine, saved)
-        known = queues.in_backup(saved)
+    def _present_queues(self, backup: ExtractedBackup) -> list[str]:
+        queues.require_holdable(self.machine, backup)
+        known = queues.in_backup(backup)
         running = []
         if engine.is_mail_server(self._site) and engine.is_running(self.machine):
             running = [queue for _, queue in docker_storage.queues(self.machine) if queue]
         for queue in running:
-            if not saved.has(os.path.dirname(queue)) and any(queues.files(queue)):
+            if not backup.has(os.path.dirname(queue)) and any(queues.files(queue)):
                 problem = f"{queue} has messages, but the backup's containers have another queue"
-                saved.refuse("queue", problem, "wait until they have left", "leave them there")
+                backup.refuse("queue", problem, "wait until they have left", "leave them there")
         return queues.find(self.machine, self._cib, [*known, *running])
 
-    def steps(self, saved: ExtractedBackup) -> list[Step]:
+    def steps(self, backup: ExtractedBackup) -> list[Step]:
         """Return the steps of the restore."""
 
         def complete() -> None:
-            newer = saved.newer_products(self.machine)
+            newer = backup.newer_products(self.machine)
             for name, product in in_cluster(self._cib).items():
                 if product in newer and name in self._stopped:
                     release.accept(self.machine, name, newer[product])
             self._hold_queue()
 
-        steps = [places.copy_step(self, saved)]
+        steps = [places.copy_step(self, backup)]
         if not self.may_have_served():
             if _BANNED not in self.record.done:
-                steps += counters.steps_before_stop(self, saved)
-            steps += [self._stop_step(), *places.exchange_steps(self, saved)]
+                steps += counters.steps_before_stop(self, backup)
+            steps += [self._stop_step(), *places.exchange_steps(self, backup)]
         title = "hold the queued mail, because the backup may lack its recipients"
         steps.append(self.step(_COMPLETE, title, complete))
-        self._is_repair_needed = repair.is_needed(self.machine, saved)
+        self._is_repair_needed = repair.is_needed(self.machine, backup)
         if not self._is_repair_due():
             return [*steps, *self._last_steps()]
         # Dovecot's repair needs the running server. A job such as a purge must not precede it.
@@ -185,7 +185,7 @@ class PairRestore(Restore):
         return [
             *steps,
             self.step("", "start the services, without the jobs", lambda: self._start(jobs)),
-            self.step("", repair.TITLE, lambda: self._repair(saved)),
+            self.step("", repair.TITLE, lambda: self._repair(backup)),
             release_mail,
             self.step("", "start the jobs", self._start_jobs),
             clean_up,
@@ -194,9 +194,9 @@ class PairRestore(Restore):
     def _is_repair_due(self) -> bool:
         return self._is_repair_needed and repair.NAME not in self.record.done
 
-    def _repair(self, saved: ExtractedBackup) -> str | None:
+    def _repair(self, backup: ExtractedBackup) -> str | None:
         """Keep a failure for _start_jobs(), so that the queued mail does not wait too."""
-        step = self.step(repair.NAME, "", lambda: repair.before_jobs(self.machine, saved))
+        step = self.step(repair.NAME, "", lambda: repair.before_jobs(self.machine, backup))
         try:
             return step.apply()
         except errors.Failed as error:

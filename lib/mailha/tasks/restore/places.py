@@ -55,8 +55,8 @@ def require_room(machine: Machine, record: RestoreRecord, facts: Description, re
     """Raise errors.Failed unless each disk can hold the backup next to its present data."""
     for disk in sorted({place.disk for place in record.places}):
         paths = [place.saved for place in record.places if place.disk == disk]
-        saved = [record.directory + path for path in paths]
-        command = ["du", "-scB1", f"--exclude={BEFORE}*", f"--exclude={UNDONE}*", "--", *saved]
+        copies = [record.directory + path for path in paths]
+        command = ["du", "-scB1", f"--exclude={BEFORE}*", f"--exclude={UNDONE}*", "--", *copies]
         needed = int(local(machine).run(command, timeout=COPY_TIMEOUT).split()[-2])
         for omitted in facts.omitted.values():  # the dump brings these files back
             if is_within(omitted.directory, paths):
@@ -149,10 +149,10 @@ def move_to_work(restore: Restore, number: int, staying: Collection[str]) -> Non
         _move_contents(restore.node, old, f"{work}/{number}", [*_relative(place), *spared])
 
 
-def _copy(restore: Restore, saved: ExtractedBackup) -> None:
+def _copy(restore: Restore, backup: ExtractedBackup) -> None:
     """Copy the backup to WORK, with empty queues."""
-    emptied = list(queues.in_backup(saved))
-    if not saved.facts.is_stopped:
+    emptied = list(queues.in_backup(backup))
+    if not backup.facts.is_stopped:
         # This record is newer than the dump, so it may list queued messages that the dump lacks.
         emptied.append(bluemind.DELIVERED_IDS)
     for number, place in enumerate(restore.record.places):
@@ -164,38 +164,38 @@ def _copy(restore: Restore, saved: ExtractedBackup) -> None:
         command = ["rsync", *EXACT_COPY, "--modify-window=-1", "--delete-excluded"]
         command += ["--from0", "--exclude-from=-"]
         with work_directory(restore.record, place.disk) as work:
-            command += ["--", f"{saved.directory}{place.saved}/", f"{work}/{number}"]
+            command += ["--", f"{backup.directory}{place.saved}/", f"{work}/{number}"]
             reply = restore.node.attempt(
                 command, stdin="\0".join(patterns), timeout=COPY_TIMEOUT, watched="the copy"
             )
             if reply.code:
                 cause = errors.one_line(reply.stderr.partition("\n")[0])
-                raise errors.Failed(f"cannot copy {saved.directory}{place.saved}: {cause}")
-            databases.load_sqlite(saved, place.saved, f"{work}/{number}")
+                raise errors.Failed(f"cannot copy {backup.directory}{place.saved}: {cause}")
+            databases.load_sqlite(backup, place.saved, f"{work}/{number}")
 
 
-def _move_in(restore: Restore, saved: ExtractedBackup) -> None:
+def _move_in(restore: Restore, backup: ExtractedBackup) -> None:
     for number, place in enumerate(restore.record.places):
         with (
             work_directory(restore.record, place.disk) as work,
             opened(place.disk, place.inside) as new,
         ):
             _move_contents(restore.node, f"{work}/{number}", new, _relative(place))
-            if is_within(place.saved, saved.facts.paths):
+            if is_within(place.saved, backup.facts.paths):
                 with safe_paths.parent(new, "/.") as (directory, name):
-                    safe_paths.clone(saved.directory + place.saved, directory, name)
-            elif place.saved in saved.facts.sample:  # the backup program got only its contents
-                uid, gid, mode = saved.facts.sample[place.saved]
+                    safe_paths.clone(backup.directory + place.saved, directory, name)
+            elif place.saved in backup.facts.sample:  # the backup program got only its contents
+                uid, gid, mode = backup.facts.sample[place.saved]
                 os.chown(new, uid, gid)
                 os.chmod(new, mode)
 
 
-def copy_step(restore: Restore, saved: ExtractedBackup) -> Step:
+def copy_step(restore: Restore, backup: ExtractedBackup) -> Step:
     """Return the step that needs no stop of the services."""
-    return restore.step("copy", "copy the data from the backup", lambda: _copy(restore, saved))
+    return restore.step("copy", "copy the data from the backup", lambda: _copy(restore, backup))
 
 
-def exchange_steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
+def exchange_steps(restore: Restore, backup: ExtractedBackup) -> list[Step]:
     """Return the steps that follow copy_step(), while no service is running."""
     record = restore.record
 
@@ -210,16 +210,16 @@ def exchange_steps(restore: Restore, saved: ExtractedBackup) -> list[Step]:
 
     steps = [
         restore.step(SET_ASIDE, f"move the present data to {asides(record)}", set_aside),
-        restore.step("move-in", "put the copy in their place", lambda: _move_in(restore, saved)),
+        restore.step("move-in", "put the copy in their place", lambda: _move_in(restore, backup)),
     ]
     restored = [place.saved for place in record.places]
     for name in record.dumps:
-        omitted = saved.facts.omitted.get(name)
-        if omitted and name in saved.ignored and not is_within(omitted.directory, restored):
+        omitted = backup.facts.omitted.get(name)
+        if omitted and name in backup.ignored and not is_within(omitted.directory, restored):
             continue  # the present database stays
-        load = functools.partial(databases.load, restore, saved, name)
+        load = functools.partial(databases.load, restore, backup, name)
         steps.append(restore.step(f"load {name}", f"load the dump of {name}", load))
-    return [*steps, *counters.steps(restore, saved)]
+    return [*steps, *counters.steps(restore, backup)]
 
 
 def remove_work(node: Node, disks: Sequence[str]) -> None:

@@ -60,17 +60,17 @@ def find(machine: Machine, cib: Cib, of_containers: Collection[str]) -> list[str
     return sorted(path for path in paths if os.path.isdir(machine.root + path))
 
 
-def in_backup(saved: ExtractedBackup) -> list[str]:
+def in_backup(backup: ExtractedBackup) -> list[str]:
     """Return the backup's queue directories."""
-    of_containers = list(saved.facts.queues)
-    if engine.is_mail_server(saved.site) and not of_containers:
-        for point in saved.site.mounts:
-            for path, names, _ in os.walk(saved.directory + point):
+    of_containers = list(backup.facts.queues)
+    if engine.is_mail_server(backup.site) and not of_containers:
+        for point in backup.site.mounts:
+            for path, names, _ in os.walk(backup.directory + point):
                 parts = {*_SCHEDULED, HELD, MAILDROP}.intersection(names)
                 if parts.issuperset(_SCHEDULED):
-                    top = path.removeprefix(saved.directory)
+                    top = path.removeprefix(backup.directory)
                     of_containers += [f"{top}/{name}" for name in parts]
-    return find(saved.files, saved.cib, of_containers)
+    return find(backup.files, backup.cib, of_containers)
 
 
 def files(queue: str) -> Iterator[tuple[str, int, str]]:
@@ -91,12 +91,12 @@ def scheduled(queues: Sequence[str]) -> Iterator[tuple[str, int, str]]:
                     yield queue, directory, name
 
 
-def require_holdable(machine: Machine, saved: ExtractedBackup) -> None:
+def require_holdable(machine: Machine, backup: ExtractedBackup) -> None:
     """Refuse the queued mail of an MTA that hold() does not know."""
     for queue in matches(machine, *OTHER_MTAS.queues):
         if any(files(machine.root + queue)):
             problem = f"{queue} has messages, which bounce if the backup lacks their recipients"
-            saved.refuse("queue", problem, "wait until they have left", "accept that")
+            backup.refuse("queue", problem, "wait until they have left", "accept that")
 
 
 def hold(machine: Machine, queues: Sequence[str], note: Callable[[list[str]], None]) -> None:
@@ -192,9 +192,9 @@ def _release_postfix(machine: Machine, identifiers: Collection[str], address: st
     )
 
 
-def copy(machine: Machine, saved: str, queue: str) -> None:
+def copy(machine: Machine, source: str, queue: str) -> None:
     """Copy the messages of a queue directory in the backup to that of a stopped MTA."""
-    paths = [f"{path}/{name}".removeprefix(saved) for path, _, name in files(saved)]
+    paths = [f"{path}/{name}".removeprefix(source) for path, _, name in files(source)]
     command = ["rsync", "-pog", "--numeric-ids", "--from0", "--files-from=-"]
     if os.path.basename(queue) in _SCHEDULED:
         # This is what `postsuper -r` does. With its old arrival time, a message could expire.
@@ -202,5 +202,5 @@ def copy(machine: Machine, saved: str, queue: str) -> None:
         command.append("--no-relative")
     if paths:
         with safe_paths.parent("", f"{queue}/.") as (directory, _):
-            command += ["--", f"{saved}/", f"/proc/{os.getpid()}/fd/{directory}/"]
+            command += ["--", f"{source}/", f"/proc/{os.getpid()}/fd/{directory}/"]
             local(machine).run(command, stdin="\0".join(paths), timeout=COPY_TIMEOUT)

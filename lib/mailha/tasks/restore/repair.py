@@ -32,35 +32,35 @@ class Incomplete(errors.Failed):
     """The repair has run, but has left some folders as they were."""
 
 
-def is_needed(machine: Machine, saved: ExtractedBackup) -> bool:
+def is_needed(machine: Machine, backup: ExtractedBackup) -> bool:
     """Return False if repair() has nothing to do or to report. This needs no running server."""
-    if saved.facts.is_stopped:
+    if backup.facts.is_stopped:
         return False
-    has_indexes = saved.facts.changed != [] and any(counters.directories_in(saved))
-    return has_indexes or bool(saved.facts.unsettled) or _has_unknown_server(saved)
+    has_indexes = backup.facts.changed != [] and any(counters.directories_in(backup))
+    return has_indexes or bool(backup.facts.unsettled) or _has_unknown_server(backup)
 
 
-def repair(machine: Machine, saved: ExtractedBackup) -> str:
+def repair(machine: Machine, backup: ExtractedBackup) -> str:
     """Run the server's own repair on what has changed. Return the warnings.
 
     Raises Incomplete, or errors.Failed if the repair cannot run at all.
     """
-    if not is_needed(machine, saved):
+    if not is_needed(machine, backup):
         return ""
-    stores = _stores(machine, saved)
+    stores = _stores(machine, backup)
     failures: list[str] = []
     problems = []
-    changed = _changed(saved)
+    changed = _changed(backup)
     for store in stores:
         failures += store.repair(changed)
-    if _has_unknown_server(saved):
+    if _has_unknown_server(backup):
         problems.append(
             "mailha cannot repair the folders of this mail server, whose files were in use during "
             "the backup; unless they are Maildirs, run its own repair, such as "
             "\"doveadm force-resync -A '*'\""
         )
     unsettled = set()
-    for directory in _real(saved.facts.unsettled):
+    for directory in _real(backup.facts.unsettled):
         names = [store.name(directory) for store in stores]
         unsettled.add(next(filter(None, names), directory))
     for name in sorted(unsettled):
@@ -70,12 +70,12 @@ def repair(machine: Machine, saved: ExtractedBackup) -> str:
     return "\n".join(f"warning: {errors.printable(problem)}" for problem in problems)
 
 
-def before_jobs(machine: Machine, saved: ExtractedBackup) -> str:
+def before_jobs(machine: Machine, backup: ExtractedBackup) -> str:
     """Repair, and return the warnings. Raises errors.Failed if the jobs must wait."""
     try:
-        return repair(machine, saved)
+        return repair(machine, backup)
     except (errors.Failed, OSError) as error:
-        if NAME in saved.ignored:
+        if NAME in backup.ignored:
             return warning(error)
         raise errors.Failed(
             f"the folders are not repaired: {error}. The mail runs, but the jobs wait, because a "
@@ -89,16 +89,16 @@ def warning(error: Exception) -> str:
     return f"warning: the folders are not repaired: {error}"
 
 
-def open_folders(machine: Machine, saved: ExtractedBackup) -> int | None:
+def open_folders(machine: Machine, backup: ExtractedBackup) -> int | None:
     """Open the changed folders, and a sample of the others. Return how many have opened.
 
     Return None for a mail server without such tools. Raises errors.Failed if one is damaged.
     """
-    stores = _stores(machine, saved)
+    stores = _stores(machine, backup)
     if not stores:
         return None
-    chosen = _changed(saved)
-    others = sorted(_real(counters.directories_in(saved)) - chosen)
+    chosen = _changed(backup)
+    others = sorted(_real(counters.directories_in(backup)) - chosen)
     chosen.update(random.sample(others, min(SAMPLE_SIZE, len(others))))
     results = [store.open(chosen) for store in stores]
     for result in results:
@@ -111,24 +111,24 @@ def open_folders(machine: Machine, saved: ExtractedBackup) -> int | None:
     return sum(result.number for result in results)
 
 
-def _stores(machine: Machine, saved: ExtractedBackup) -> list[MailStore]:
-    restored = _real(filter(saved.has, saved.facts.points))
+def _stores(machine: Machine, backup: ExtractedBackup) -> list[MailStore]:
+    restored = _real(filter(backup.has, backup.facts.points))
     stores: list[MailStore] = []
     for product in MAIL_SERVERS:
-        if resources := list(filter(product.runs, all_resources(saved.cib))):
+        if resources := list(filter(product.runs, all_resources(backup.cib))):
             stores += product.mail_stores(machine, resources, restored)
     return stores
 
 
-def _has_unknown_server(saved: ExtractedBackup) -> bool:
+def _has_unknown_server(backup: ExtractedBackup) -> bool:
     """Courier has only Maildirs."""
-    is_courier = any(unit.name.startswith("courier") for unit in saved.site.of_part(MAILSERVER))
-    return not is_courier and not any(map(of_resource, mail_servers(saved.cib)))
+    is_courier = any(unit.name.startswith("courier") for unit in backup.site.of_part(MAILSERVER))
+    return not is_courier and not any(map(of_resource, mail_servers(backup.cib)))
 
 
-def _changed(saved: ExtractedBackup) -> set[str]:
-    changed = saved.facts.changed
-    return _real(counters.directories_in(saved) if changed is None else changed)
+def _changed(backup: ExtractedBackup) -> set[str]:
+    changed = backup.facts.changed
+    return _real(counters.directories_in(backup) if changed is None else changed)
 
 
 def _real(paths: Iterable[str]) -> set[str]:

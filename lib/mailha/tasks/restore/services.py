@@ -44,9 +44,9 @@ def _start_order(site: Contents) -> dict[str, list[str]]:
     return stages
 
 
-def _stages(saved: ExtractedBackup, without: Collection[str]) -> list[list[str]]:
-    stages = _start_order(saved.site)
-    stages[JOBS] += saved.facts.new_units
+def _stages(backup: ExtractedBackup, without: Collection[str]) -> list[list[str]]:
+    stages = _start_order(backup.site)
+    stages[JOBS] += backup.facts.new_units
     wanted = []
     for part, stage in stages.items():
         remaining = [name for name in stage if name not in without]
@@ -55,23 +55,23 @@ def _stages(saved: ExtractedBackup, without: Collection[str]) -> list[list[str]]
     return wanted
 
 
-def names(saved: ExtractedBackup, without: Collection[str] = ()) -> list[str]:
+def names(backup: ExtractedBackup, without: Collection[str] = ()) -> list[str]:
     """Return the units that the site starts.
 
     without: MTA, JOBS or units, to leave them out. The units that setup has not seen count as jobs.
     """
-    return list(itertools.chain(*_stages(saved, without)))
+    return list(itertools.chain(*_stages(backup, without)))
 
 
 def start(
     node: Node,
-    saved: ExtractedBackup,
+    backup: ExtractedBackup,
     without: Collection[str] = (),
     patience: float = units.STOP_TIMEOUT,
 ) -> list[str]:
     """Start the units of names(), and return those that failed. patience: for each stage."""
     failed = []
-    for stage in _stages(saved, without):
+    for stage in _stages(backup, without):
         units.reset_failed(node, stage)
         try:
             failed += units.start(node, stage, patience)
@@ -82,24 +82,24 @@ def start(
     return [name for name in failed if not _is_skipped(states.get(name, {}))]
 
 
-def _daemons(saved: ExtractedBackup, without: Collection[str]) -> dict[str, Sequence[str]]:
+def _daemons(backup: ExtractedBackup, without: Collection[str]) -> dict[str, Sequence[str]]:
     """Return the sockets of each unit that must be active. postfix.service stands for postfix@-."""
-    sockets = {unit.name: unit.listens for unit in saved.site.units if unit.daemon or unit.listens}
-    sockets.update(saved.facts.daemons)
-    wanted = set(names(saved, without))
+    sockets = {unit.name: unit.listens for unit in backup.site.units if unit.daemon or unit.listens}
+    sockets.update(backup.facts.daemons)
+    wanted = set(names(backup, without))
     return {name: sockets[name] for name in sockets if wanted & {name, re.sub(r"@.*\.", ".", name)}}
 
 
 def wait_for_ports(
-    machine: Machine, saved: ExtractedBackup, without: Collection[str] = ()
+    machine: Machine, backup: ExtractedBackup, without: Collection[str] = ()
 ) -> dict[int, str]:
     """Wait for the mail ports of the units that run. Return each closed one, with its unit."""
     node = local(machine)
     unreachable = lost_addresses.unreachable(machine)
     expected = {}
-    for name, sockets in _daemons(saved, without).items():
+    for name, sockets in _daemons(backup, without).items():
         public = [socket for socket in sockets if not socket.startswith(("127.", "[::1]"))]
-        if name not in saved.ignored:
+        if name not in backup.ignored:
             expected.update(dict.fromkeys(ports_of(public) & engine.MAIL_PORTS, name))
 
     def closed() -> dict[int, str]:
@@ -111,9 +111,9 @@ def wait_for_ports(
     return closed()
 
 
-def require_ports(machine: Machine, saved: ExtractedBackup, without: Collection[str] = ()) -> None:
+def require_ports(machine: Machine, backup: ExtractedBackup, without: Collection[str] = ()) -> None:
     """Raise errors.Failed unless the mail ports open."""
-    for port, name in wait_for_ports(machine, saved, without).items():
+    for port, name in wait_for_ports(machine, backup, without).items():
         remedy = f"fix what 'journalctl -u {name}' shows on {local(machine).name}"
         if lost_addresses.unreachable(machine):
             remedy = f"fix 'nft -f {lost_addresses.NAT_FILE}', or {remedy}"
@@ -121,11 +121,11 @@ def require_ports(machine: Machine, saved: ExtractedBackup, without: Collection[
 
 
 def require_running(
-    machine: Machine, saved: ExtractedBackup, without: Collection[str] = ()
+    machine: Machine, backup: ExtractedBackup, without: Collection[str] = ()
 ) -> list[str]:
     """Raise errors.Failed for a dead unit. Return a warning for each one that --ignore names."""
-    dead = _dead(machine, saved, without)
-    if fatal := [name for name in dead if name not in saved.ignored]:
+    dead = _dead(machine, backup, without)
+    if fatal := [name for name in dead if name not in backup.ignored]:
         raise errors.Failed(
             f"{errors.join_names(fatal)} {'are' if fatal[1:] else 'is'} not running",
             remedy=f"fix what 'journalctl -u {fatal[0]}' shows on {local(machine).name}, or do "
@@ -134,27 +134,27 @@ def require_running(
     return [f"warning: {name} is not running; see its journal" for name in dead]
 
 
-def _dead(machine: Machine, saved: ExtractedBackup, without: Collection[str]) -> list[str]:
+def _dead(machine: Machine, backup: ExtractedBackup, without: Collection[str]) -> list[str]:
     node = local(machine)
-    daemons = [name for name in _daemons(saved, without) if name.endswith(".service")]
+    daemons = [name for name in _daemons(backup, without) if name.endswith(".service")]
 
     def is_up(name: str, before: dict[str, str], now: dict[str, str]) -> bool:
         if now["InvocationID"] != before["InvocationID"]:
             return False
-        is_turned_off = _is_skipped(now) and name not in saved.facts.daemons
+        is_turned_off = _is_skipped(now) and name not in backup.facts.daemons
         if name not in daemons or is_turned_off:
             return now["ActiveState"] not in ("failed", "activating")
         # systemd calls an init script active whose daemon has died.
         return now["ActiveState"] == "active" and machine.cgroups.populated(now["ControlGroup"])
 
-    dead = sorted({*names(saved, without), *daemons})
+    dead = sorted({*names(backup, without), *daemons})
     for _ in range(ROUNDS):
         if not dead:
             break
-        earlier = units.properties(node, dead, *_STATE)
+        states_before = units.properties(node, dead, *_STATE)
         machine.clock.sleep(STEADY_TIME)
         states = units.properties(node, dead, *_STATE)
-        dead = [name for name in states if not is_up(name, earlier[name], states[name])]
+        dead = [name for name in states if not is_up(name, states_before[name], states[name])]
     return dead
 
 

@@ -24,24 +24,24 @@ from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.record import RestoreRecord
 
 
-def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Iterator[str]:
+def plan(machine: Machine, backup: ExtractedBackup, record: RestoreRecord) -> Iterator[str]:
     """Put the requests into the record, and yield what they do. Raises errors.Failed."""
     present = NodeSoftware(**packages.list_software(machine, []))
-    needed = {name.partition(":")[0] for name in saved.facts.needed or saved.site.packages}
-    _require_same_system(machine, saved, present)
-    requests = _requests(saved, present, needed)
+    needed = {name.partition(":")[0] for name in backup.facts.needed or backup.site.packages}
+    _require_same_system(machine, backup, present)
+    requests = _requests(backup, present, needed)
     requests["iputils-ping" if present.manager == "apt" else "iputils"] = ""
     requests["nftables"] = ""  # also for a site that must serve at another address
-    optional = [] if engine.is_mail_server(saved.site) or saved.closed_ports else ["nftables"]
-    if saved.sudo_rules and packages.SUDO not in present.packages:
+    optional = [] if engine.is_mail_server(backup.site) or backup.closed_ports else ["nftables"]
+    if backup.sudo_rules and packages.SUDO not in present.packages:
         requests[packages.SUDO] = ""
-    record.packages = {name: requests[name] for name in requests if name not in saved.ignored}
-    files = _repositories(saved, present.manager)
+    record.packages = {name: requests[name] for name in requests if name not in backup.ignored}
+    files = _repositories(backup, present.manager)
     if present.manager != "apt":
         rpm.simulate(machine, record.packages, files)
         yield f"{len(record.packages)} packages will be installed, with their dependencies."
         return
-    minimum = _saved_versions(saved, present, record.packages)
+    minimum = _saved_versions(backup, present, record.packages)
     outcome = apt.simulate(machine, record.packages, files, minimum)
     behind = outcome["behind"]
     if unavailable := [*outcome["unknown"], *outcome["outdated"]]:
@@ -52,7 +52,7 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
                 remedy = f"fix 'apt update' ({outcome['update_error']})"
                 if name in needed:
                     remedy = remedy if outcome["update_error"] else "install its .deb"
-                    saved.refuse(name, problem, remedy, "do without it")
+                    backup.refuse(name, problem, remedy, "do without it")
                 yield f"warning: {problem}, so it is left out"
         outcome = apt.simulate(machine, record.packages, files)
     if newer := _same_sources(behind, minimum):
@@ -74,11 +74,11 @@ def plan(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> Ite
     yield f"{len(outcome['install'])} packages will be installed.{replaced}"
 
 
-def _require_same_system(machine: Machine, saved: ExtractedBackup, present: NodeSoftware) -> None:
-    old = saved.facts.software.get("system", "")
+def _require_same_system(machine: Machine, backup: ExtractedBackup, present: NodeSoftware) -> None:
+    old = backup.facts.software.get("system", "")
     new = present.system
     if not old:
-        old = _release_in_etc(saved.files)
+        old = _release_in_etc(backup.files)
         new = _release_in_etc(machine)
     if old != new:
         raise errors.Failed(
@@ -95,10 +95,10 @@ def _release_in_etc(machine: Machine) -> str:
     return "another distribution"
 
 
-def _requests(saved: ExtractedBackup, present: NodeSoftware, needed: set[str]) -> dict[str, str]:
-    if not saved.facts.software:
+def _requests(backup: ExtractedBackup, present: NodeSoftware, needed: set[str]) -> dict[str, str]:
+    if not backup.facts.software:
         return dict.fromkeys(sorted(needed), "")
-    model = NodeSoftware(**saved.facts.software)
+    model = NodeSoftware(**backup.facts.software)
     for name in filter(is_docker, needed.intersection(model.packages)):
         model.packages[name].kind = SITE
     requests = {}
@@ -109,61 +109,61 @@ def _requests(saved: ExtractedBackup, present: NodeSoftware, needed: set[str]) -
 
 
 def _saved_versions(
-    saved: ExtractedBackup, present: NodeSoftware, requests: dict[str, str]
+    backup: ExtractedBackup, present: NodeSoftware, requests: dict[str, str]
 ) -> dict[str, str]:
     """Return the backup's versions of the packages that will be here and are not held."""
     versions = {}
-    for name, package in saved.facts.software.get("packages", {}).items():
+    for name, package in backup.facts.software.get("packages", {}).items():
         is_wanted = name in requests or name in present.packages and package["kind"] != MACHINE
-        if is_wanted and not requests.get(name) and name not in saved.ignored:
+        if is_wanted and not requests.get(name) and name not in backup.ignored:
             versions[name] = package["version"]
     return versions
 
 
-def _same_sources(offers: dict[str, list[str]], saved: dict[str, str]) -> dict[str, str]:
+def _same_sources(offers: dict[str, list[str]], backup_versions: dict[str, str]) -> dict[str, str]:
     """Choose each package's saved version, or else its successor in the same repository."""
     chosen: dict[str, str] = {}
     for name, versions in offers.items():
         for version in versions:
-            if _is_same_source(version, saved[name]):
+            if _is_same_source(version, backup_versions[name]):
                 chosen.setdefault(name, version)
     return chosen
 
 
-def _is_same_source(offered: str, saved: str) -> bool:
+def _is_same_source(offer: str, backup_version: str) -> bool:
     """A backup does not name the repository, and the sources may include the next Debian."""
-    if backports := re.search(r"~bpo\d+", saved):
-        return backports[0] in offered
+    if backports := re.search(r"~bpo\d+", backup_version):
+        return backports[0] in offer
     with contextlib.suppress(errors.Failed):
-        return Version(offered).release == Version(saved).release
-    return offered == saved
+        return Version(offer).release == Version(backup_version).release
+    return offer == backup_version
 
 
-def _repositories(saved: ExtractedBackup, manager: str) -> dict[str, Any]:
+def _repositories(backup: ExtractedBackup, manager: str) -> dict[str, Any]:
     if manager == "apt":
-        return saved.facts.repositories or repositories.read_apt(saved.files)
-    return saved.facts.repositories or rpm_repositories.read(saved.files)
+        return backup.facts.repositories or repositories.read_apt(backup.files)
+    return backup.facts.repositories or rpm_repositories.read(backup.files)
 
 
-def install(machine: Machine, saved: ExtractedBackup, record: RestoreRecord) -> str:
+def install(machine: Machine, backup: ExtractedBackup, record: RestoreRecord) -> str:
     """Install the planned packages without starting the site. Return a remark."""
     present = NodeSoftware(**packages.list_software(machine, []))
     requests = record.packages
-    files = _repositories(saved, present.manager)
+    files = _repositories(backup, present.manager)
     if present.manager != "apt":
         rpm.install(machine, requests, files)
         return ""
-    model = saved.facts.software.get("packages", {})
+    model = backup.facts.software.get("packages", {})
     new = {name: model.get(name, {}) for name in requests if name not in present.packages}
     # The database comes from the backup, so no package may create one, least of all on a server
     # that the pair still uses.
-    answers = [line for line in saved.facts.debconf.splitlines() if line.split()[0] in new]
-    for file in saved.files.files.names("/etc/dbconfig-common"):
+    answers = [line for line in backup.facts.debconf.splitlines() if line.split()[0] in new]
+    for file in backup.files.files.names("/etc/dbconfig-common"):
         if (owner := file.removesuffix(".conf")) != file:
             answers.append(f"{owner} {owner}/dbconfig-install boolean false")
     automatic = [name for name in new if new[name].get("automatic")]
     selections = "\n".join([*answers, ""])
-    start = [unit for unit, package in saved.facts.base_units.items() if package in new]
+    start = [unit for unit, package in backup.facts.base_units.items() if package in new]
     apt.install(machine, requests, record.removed, files, selections, automatic, start)
     if held := [name for name in requests if model.get(name, {}).get("held")]:
         apt.hold(machine, held)

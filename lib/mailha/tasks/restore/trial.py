@@ -42,39 +42,39 @@ ARRIVAL_TIMEOUT = 90.0
 _NEEDS_DNS = re.compile(r"Name service error.*try again|Temporary failure in name resolution")
 
 
-def run(restore: Restore, saved: ExtractedBackup) -> str:
+def run(restore: Restore, backup: ExtractedBackup) -> str:
     """Test the services, a login, a message and the folders. Return what was found."""
     machine = restore.machine
-    site = saved.site
-    settings, _ = watch_settings.read(saved.files)
+    site = backup.site
+    settings, _ = watch_settings.read(backup.files)
     user = settings.test_user or settings.test_mailbox
     if not user or not settings.test_password:
         raise errors.Failed("the pair has no test mailbox", remedy="add one with 'mailha setup'")
     address = site.address if site.address in lost_addresses.listed(machine) else "127.0.0.1"
-    services.require_running(machine, saved, [JOBS])
+    services.require_running(machine, backup, [JOBS])
     with contextlib.closing(log_in(machine, address, user, settings.test_password)) as client:
         restore.record.is_tested = True
         restore.save()
         remarks = [f"{user} has logged in"]
         # The restore has waited for the port if the pair had it.
         ports = {listener.port for listener in machine.sockets.listeners()}
-        if DELIVERY in saved.ignored or SMTP_PORT not in ports:
+        if DELIVERY in backup.ignored or SMTP_PORT not in ports:
             remarks.append("warning: no test message was sent")
         else:
             remarks.append(deliver(machine, client, address, settings.test_mailbox))
-    remarks += check_folders(machine, saved)
-    return "\n".join([*remarks, *services.require_running(machine, saved, [JOBS])])
+    remarks += check_folders(machine, backup)
+    return "\n".join([*remarks, *services.require_running(machine, backup, [JOBS])])
 
 
-def check_folders(machine: Machine, saved: ExtractedBackup) -> list[str]:
+def check_folders(machine: Machine, backup: ExtractedBackup) -> list[str]:
     """Have the mail server open a sample of the folders, and return the remarks."""
-    number = repair.open_folders(machine, saved)
+    number = repair.open_folders(machine, backup)
     if number is None:
         return []
     if number > 0:
         return [f"the mail server has opened {number} folders"]
-    has_indexes = any(counters.directories_in(saved))
-    if has_indexes and FOLDERS not in saved.ignored:
+    has_indexes = any(counters.directories_in(backup))
+    if has_indexes and FOLDERS not in backup.ignored:
         raise errors.Failed(
             "the copy has folders, but the mail server has opened no folder",
             remedy="see its log on the spare. With Dovecot, \"doveadm user '*'\" must list the "

@@ -41,13 +41,13 @@ class Changes(NamedTuple):
         """The files and directories that have changed."""
         return set().union(*self.places.values())
 
-    def moved(self, earlier: Places) -> Places:
+    def moved(self, old_places: Places) -> Places:
         """Return the new places of those inodes that have left all of their earlier ones."""
-        present = {inode: self.places[inode] for inode in earlier if inode in self.places}
+        present = {inode: self.places[inode] for inode in old_places if inode in self.places}
         return {
             inode: paths
             for inode, paths in present.items()
-            if set(paths).isdisjoint(earlier[inode])
+            if set(paths).isdisjoint(old_places[inode])
         }
 
 

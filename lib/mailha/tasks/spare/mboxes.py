@@ -97,8 +97,8 @@ class MboxSnapshot:
         """Run the rounds. search: returns all that the spare may lack. Raises errors.Failed."""
         with tempfile.TemporaryDirectory(dir=os.path.dirname(self._target)) as self._scratch:
             for number in range(1, MAX_ROUNDS + 1):
-                begun = self._clock.wall() - CLOCK_TICK
-                restless = self._run_round(search(), begun)
+                round_start = self._clock.wall() - CLOCK_TICK
+                restless = self._run_round(search(), round_start)
                 if number > 1:
                     # Most empty files are no mbox. If one was, this search has found the messages.
                     restless &= self._mboxes.keys()
@@ -110,18 +110,18 @@ class MboxSnapshot:
         for owner in self._mboxes.keys() - self._settled_owners:
             self.unsettled.update(map(os.path.dirname, self._mboxes[owner]))
 
-    def _run_round(self, found: Changes, begun: float) -> set[int]:
+    def _run_round(self, found: Changes, round_start: float) -> set[int]:
         """Accept the files of each steady owner. Return the other owners."""
         restless = set()
         for owner, files in self._by_owner(found).items():
             if files.mboxes:
                 self._mboxes[owner].update(files.mboxes)
             if owner not in self._mboxes:
-                if any(self._was_emptied(path, begun) for path in files.others):
+                if any(self._was_emptied(path, round_start) for path in files.others):
                     restless.add(owner)
                 continue
             paths = sorted({*self._mboxes[owner], *files.others})
-            verdicts = [self._read(path, owner, begun) for path in paths]
+            verdicts = [self._read(path, owner, round_start) for path in paths]
             if all(verdicts):
                 self._accept(paths)
                 self._settled_owners.add(owner)
@@ -147,20 +147,20 @@ class MboxSnapshot:
                     owned[_owner(path, status)].others.append(path)
         return owned
 
-    def _was_emptied(self, path: str, begun: float) -> bool:
+    def _was_emptied(self, path: str, round_start: float) -> bool:
         """Return True for an empty file that has changed during the round."""
         with contextlib.suppress(OSError):
             status = os.lstat(path)
-            return status.st_size == 0 and status.st_ctime >= begun
+            return status.st_size == 0 and status.st_ctime >= round_start
         return False
 
-    def _read(self, path: str, owner: int, begun: float) -> bool:
+    def _read(self, path: str, owner: int, round_start: float) -> bool:
         """Read a file, unless its newest version is still current. Return True if it is steady."""
         self._base.poll_if_due()
         parent, name = os.path.split(path)
         try:
             with self._base.opened(parent) as directory:
-                return self._read_from(f"{directory}/{name}", path, owner, begun)
+                return self._read_from(f"{directory}/{name}", path, owner, round_start)
         except (FileNotFoundError, NotADirectoryError):
             self._mboxes[owner].discard(path)
             self._replace_newest(path, None)
@@ -168,14 +168,14 @@ class MboxSnapshot:
         except OSError:
             return False
 
-    def _read_from(self, source: str, path: str, owner: int, begun: float) -> bool:
+    def _read_from(self, source: str, path: str, owner: int, round_start: float) -> bool:
         now = self._clock.wall()
         status = os.lstat(source)
         if not stat.S_ISREG(status.st_mode):
             raise FileNotFoundError(path)
         if os.path.lexists(source + _DOTLOCK):
             return False  # it may be half rewritten
-        is_unchanged = status.st_ctime < begun
+        is_unchanged = status.st_ctime < round_start
         previous = self._newest.get(path)
         if status.st_size == 0:
             # The spare keeps the old messages, as it keeps a file that is deleted during the copy.

@@ -95,7 +95,7 @@ def add(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         return
     _require_unchanged(machine, view)
     new = new._replace(settings=new.settings._replace(since=int(machine.clock.wall())))
-    recorded = history.read(machine).spare
+    last_contact = history.read(machine).spare
     plan.admit(machine, view, host)
     plan.switch(machine, view, new, SpareContact())
     try:
@@ -112,7 +112,7 @@ def add(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             raise failure
     except errors.Failed:
         if present and fallback:
-            _return_to(machine, terminal, view, present, new, recorded)
+            _return_to(machine, terminal, view, present, new, last_contact)
         raise
     if present and fallback:
         _release(machine, terminal, view, present)
@@ -182,11 +182,11 @@ def _return_to(
     view: View,
     previous: Target,
     new: Target,
-    recorded: SpareContact | None,
+    last_contact: SpareContact | None,
 ) -> None:
     """Undo a change of the spare. recorded: the last contact before that change."""
     try:
-        plan.switch(machine, view, previous, spare.contact_with(previous.settings, recorded))
+        plan.switch(machine, view, previous, spare.contact_with(previous.settings, last_contact))
     except errors.Failed as error:
         terminal.warn(
             f"{new.settings.host} stays the spare, because the copies cannot return to "
@@ -218,19 +218,19 @@ def _require_spare(view: View) -> SpareSettings:
     return settings
 
 
-def _require_unchanged(machine: Machine, shown: View) -> None:
+def _require_unchanged(machine: Machine, planned_view: View) -> None:
     """Raise errors.Failed if the active node or the spare has changed during the prompt."""
     view = roles.read_view(machine)
-    if view.active != shown.active:
+    if view.active != planned_view.active:
         task.require_shown([], ["this node is the standby"])
-    if spare.read(view.situation.cib) != spare.read(shown.situation.cib):
+    if spare.read(view.situation.cib) != spare.read(planned_view.situation.cib):
         task.require_shown([], ["the spare has changed"])
 
 
 def _copy(machine: Machine, terminal: Terminal, link: sending.SpareLink) -> None:
     """Send a copy that begins after this call, and wait for it."""
     node = local(machine)
-    asked = machine.clock.wall()
+    request_time = machine.clock.wall()
 
     def wait() -> None:
         wait_until(COPY_TIMEOUT, lambda: not units.running(node, [sending.UNIT]))
@@ -244,7 +244,7 @@ def _copy(machine: Machine, terminal: Terminal, link: sending.SpareLink) -> None
     except KeyboardInterrupt:
         raise KeyboardInterrupt("The copy continues; 'mailha spare' shows its result.") from None
     contact = link.last_contact()
-    if (contact.copied or 0) < asked:
+    if (contact.copied or 0) < request_time:
         raise errors.Failed(
             f"the copy has failed: {contact.failure or 'it was killed'}",
             remedy=f"'journalctl -u {sending.UNIT}' has its log",
@@ -252,11 +252,11 @@ def _copy(machine: Machine, terminal: Terminal, link: sending.SpareLink) -> None
 
 
 def _show(machine: Machine, terminal: Terminal, settings: SpareSettings) -> None:
-    recorded = history.read(machine).spare
-    line, findings = spares.describe(settings, recorded, (), machine.clock.wall())
+    last_contact = history.read(machine).spare
+    line, findings = spares.describe(settings, last_contact, (), machine.clock.wall())
     terminal.say(f"Spare {line.text}. A copy begins every {settings.interval} min.")
     for finding in findings:
         terminal.warn(f"{finding.found}; {finding.remedy}")
-    reason = spare.contact_with(settings, recorded).failure
+    reason = spare.contact_with(settings, last_contact).failure
     if reason and not any(reason in finding.found for finding in findings):
         terminal.warn(f"the last copy has failed: {reason}")

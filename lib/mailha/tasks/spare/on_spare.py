@@ -61,8 +61,8 @@ def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     """Show the state, and list the copies."""
     now = machine.clock.wall()
     record = proof.read(machine)
-    present = state.read(machine)
-    role = _ROLES.get(present, "This machine has taken over from the pair at {}.")
+    present_state = state.read(machine)
+    role = _ROLES.get(present_state, "This machine has taken over from the pair at {}.")
     terminal.say(role.format(_pair(machine).addresses[0]))
     rows = [["COPY", "HAS THE MAIL UNTIL", "TEST PASSED"]]
     newest = None
@@ -75,12 +75,12 @@ def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         terminal.say(f"A copy is being restored; 'journalctl -fu {proof.UNIT}' shows a test.")
     if record.failure:
         terminal.warn(f"the last restore test has failed: {record.failure}")
-    if present is State.RECEIVING and not receiving.is_authorized(machine):
+    if present_state is State.RECEIVING and not receiving.is_authorized(machine):
         terminal.warn(
             "root's authorized_keys lacks the pair's key, so no copy can arrive; if the pair still "
             "needs this spare, run 'mailha spare HOST' on the active node"
         )
-    if newest and present is State.RECEIVING:
+    if newest and present_state is State.RECEIVING:
         _warn_about_gaps(terminal, newest)
         if newest.changed is None:
             terminal.warn(
@@ -103,8 +103,8 @@ def delete_unreleased(machine: Machine, terminal: Terminal, options: argparse.Na
 def delete(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Delete the copies, and all that makes this machine a spare."""
     node = local(machine)
-    shown = state.read(machine)
-    if shown is not State.RELEASED and ONLY_COPY not in options.ignore:
+    planned_state = state.read(machine)
+    if planned_state is not State.RELEASED and ONLY_COPY not in options.ignore:
         _require_newest_served(machine)
     terminal.say(f"All copies in {copies.DIRECTORY} are deleted, and the pair's key is removed.")
     if receiving.is_serving(machine):
@@ -115,7 +115,7 @@ def delete(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
         return
     units.stop(node, [proof.UNIT])
     with proof.exclusive(machine):  # a takeover holds this lock
-        if state.read(machine) is not shown:
+        if state.read(machine) is not planned_state:
             task.require_shown([], ["the state of this spare has changed"])
         receiving.authorize(machine, [])
         receiving.stop_receivers(machine)
@@ -127,18 +127,18 @@ def delete(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
 
 def _require_newest_served(machine: Machine) -> None:
     """Raise errors.Failed unless the site on this machine has come from the newest copy."""
-    served = serving.served_copy(machine)
+    served_copy = serving.served_copy(machine)
     newest = max(serving.complete_copies(machine), default="")
-    if newest <= served:
+    if newest <= served_copy:
         return
-    if not served:
+    if not served_copy:
         raise errors.Failed(
             "this spare does not know from which copy the site was restored, so the copy "
             f"{newest} may have mail that the site lacks",
             remedy=f"if no user misses a message, add --ignore {ONLY_COPY}",
         )
     raise errors.Failed(
-        f"the site was restored from {served}, so only the copy {newest} has the later mail",
+        f"the site was restored from {served_copy}, so only the copy {newest} has the later mail",
         remedy=f"take that mail from it, in {copies.DIRECTORY}; then add --ignore {ONLY_COPY}",
     )
 
@@ -188,14 +188,14 @@ def show_takeover(machine: Machine, terminal: Terminal, options: argparse.Namesp
 def _describe_takeover(machine: Machine, terminal: Terminal, choice: Choice) -> None:
     now = machine.clock.wall()
     record = proof.read(machine)
-    described = description.read(serving.open_copy(machine, choice.copy))
-    made = described.time
+    facts = description.read(serving.open_copy(machine, choice.copy))
+    made = facts.time
     terminal.say(
         f"The copy {choice.copy} has the mail until {when(made, now)}, so it is "
         f"{duration(now - made)} old. The pair last called at "
         f"{when(_pair(machine).called or made, now)}."
     )
-    _warn_about_gaps(terminal, described)
+    _warn_about_gaps(terminal, facts)
     if record.failure:
         older = f"; --from {record.proved_copy} has passed" if record.proved_copy else ""
         terminal.warn(f"the last restore test has failed: {record.failure}{older}")
@@ -213,11 +213,11 @@ def _describe_takeover(machine: Machine, terminal: Terminal, choice: Choice) -> 
     )
 
 
-def _warn_about_gaps(terminal: Terminal, described: Description) -> None:
-    if described.unsettled:
-        paths = errors.printable(errors.join_names(described.unsettled))
+def _warn_about_gaps(terminal: Terminal, facts: Description) -> None:
+    if facts.unsettled:
+        paths = errors.printable(errors.join_names(facts.unsettled))
         terminal.warn(f"the copy may lack messages in {paths}, which kept changing")
-    for name, reason in described.failed_dumps.items():
+    for name, reason in facts.failed_dumps.items():
         terminal.warn(f"the copy has no dump of {name}, which may not start: {reason}")
 
 

@@ -174,8 +174,8 @@ def _require_own_copies(machine: Machine, key: str) -> None:
 
 def warnings(machine: Machine) -> Iterator[str]:
     """Yield what will not work on a spare of this site. Raises errors.Failed."""
-    listed = layout.read_site_list(machine).to_json()
-    if servers := configuration.remote_servers(machine, listed):
+    site_list = layout.read_site_list(machine).to_json()
+    if servers := configuration.remote_servers(machine, site_list):
         yield (
             f"the site uses a directory or database at {errors.join_names(servers)}. The spare "
             "has no copy of it, and its restore test has no network, so that test fails if logins "

@@ -155,13 +155,13 @@ def send(machine: Machine, view: View, link: SpareLink, say: Reporter) -> None:
         _require_receiving(contact.state)
         contact.other_release = _other_release(contact.state)
         link.record(contact)
-        described = SpareCopy(machine, view, link.ssh, link.work, say).transfer()
+        facts = SpareCopy(machine, view, link.ssh, link.work, say).transfer()
         contact.state = link.ask(receiving.FINISH)
         _require_receiving(contact.state)
         contact.copied = contact.begun
         contact.failure = ""
-        contact.failed_dumps = described.failed_dumps
-        contact.unsettled = errors.printable(errors.join_names(described.unsettled))
+        contact.failed_dumps = facts.failed_dumps
+        contact.unsettled = errors.printable(errors.join_names(facts.unsettled))
     except errors.MailhaError as error:
         contact.failure = errors.one_line(str(error))
         raise

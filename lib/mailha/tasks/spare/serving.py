@@ -81,13 +81,13 @@ def choose(machine: Machine, pair: PairRecord, name: str, address: str) -> Choic
 
     An unfinished takeover keeps its copy and its address, unless the options name others.
     """
-    begun = documents.read(machine, RESTORE_RECORD, BegunRestore)
-    if begun and begun.is_opening and receiving.is_serving(machine):
-        last = Choice(os.path.basename(begun.directory), begun.address or pair.addresses[0])
+    record = documents.read(machine, RESTORE_RECORD, BegunRestore)
+    if record and record.is_opening and receiving.is_serving(machine):
+        last = Choice(os.path.basename(record.directory), record.address or pair.addresses[0])
         name = name or last.copy
         address = address or last.address
         is_copy_fixed = machine.files.exists(RESTORED) or bool(unit.running_task(machine))
-        is_address_fixed = is_copy_fixed or "address" in begun.done
+        is_address_fixed = is_copy_fixed or "address" in record.done
         if (is_copy_fixed and name != last.copy) or (is_address_fixed and address != last.address):
             raise errors.Failed(
                 f"the takeover from {last.copy} at {last.address} can no longer be changed",
@@ -101,8 +101,8 @@ def choose(machine: Machine, pair: PairRecord, name: str, address: str) -> Choic
             remedy="'mailha spare' lists the copies",
         )
     address = address or own_address(machine, pair.addresses)
-    saved = open_copy(machine, name).files.read(description.CIB, description.MAX_SIZE)
-    address_unit.main_address(machine, cib.parse(saved), address)
+    cib_text = open_copy(machine, name).files.read(description.CIB, description.MAX_SIZE)
+    address_unit.main_address(machine, cib.parse(cib_text), address)
     is_local = address in machine.sockets.local_addresses()
     if not is_local and local(machine).succeeds(["ping", "-c", "1", "-W", "1", address]):
         raise errors.Failed(f"another machine has {address}", remedy="use another --address")
@@ -154,14 +154,16 @@ def dns_changes(machine: Machine, lost: list[str], address: str) -> Iterator[tup
     name = "".join(mta.domains[:1]) or _name_of_mta(machine)
     domains = [domain for domain in postfix.local_domains(machine) if "." in domain]
     domains = [domain for domain in domains if not domain.startswith("localhost.")]
-    listed = errors.join_names([domain for domain in domains if domain != name] or ["each domain"])
+    domain_list = errors.join_names(
+        [domain for domain in domains if domain != name] or ["each domain"]
+    )
     if old := errors.join_names([ip for ip in lost if ":" not in ip]):
         names = f"{name}, and each other name that has {old}," if name else f"Each name at {old}"
         yield "A", f"{names} gets {address}."
     if old6 := [ip for ip in lost if ":" in ip]:
         yield "AAAA", f"Delete each record that has {errors.join_names(old6)}."
-    yield "MX", f"That of {listed} must name a host that now has {address}."
-    yield "TXT", f"The SPF record of {listed} must permit {address}."
+    yield "MX", f"That of {domain_list} must name a host that now has {address}."
+    yield "TXT", f"The SPF record of {domain_list} must permit {address}."
     yield "PTR", f"Have your provider set that of {address} to {name or 'the HELO name'}."
     if name and not mta.versions:
         yield "", f"The relay host must also accept mail from {address}."

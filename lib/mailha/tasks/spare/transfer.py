@@ -101,10 +101,10 @@ class SpareCopy(saving.Backup):
 
     def transfer(self) -> Description:
         """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt."""
-        described = self._description
+        facts = self._description
         with self.running():
             since = self._now()
-            before = description.take_sample(self._machine, described)
+            before = description.take_sample(self._machine, facts)
             waiting = self._data_directories()
             self._database_rules = changes.without_contents(waiting.values())
             self._rsync(["--relative", "--delete", "--", *self._paths], self._database_rules)
@@ -112,24 +112,24 @@ class SpareCopy(saving.Backup):
             if self._plan.databases:
                 since = self._send_changes(since)
                 self.dump_databases(only_needed_must_succeed=True)
-                described.omitted = self._find_omitted(waiting)
-                self._database_rules = changes.hiding(described.omitted_paths)
+                facts.omitted = self._find_omitted(waiting)
+                self._database_rules = changes.hiding(facts.omitted_paths)
                 self._send_below(set(waiting.values()), "--delete", [])
             since = self._send_changes(since)
             if directories := self._search(since).directories:
                 unsettled = self._send_snapshot(directories, since)
-                described.unsettled = sorted({*unsettled, *self._add_files(since)})
-            described.changed = sorted(self._changed)
+                facts.unsettled = sorted({*unsettled, *self._add_files(since)})
+            facts.changed = sorted(self._changed)
             # The spare may lack a directory that has come or gone meanwhile.
-            after = description.take_sample(self._machine, described)
+            after = description.take_sample(self._machine, facts)
             for path, owner in after.items():
-                if before.get(path) == owner and not is_within(path, described.omitted_paths):
-                    described.sample[path] = owner
-            description.write(self._machine, described, DUMPS)
+                if before.get(path) == owner and not is_within(path, facts.omitted_paths):
+                    facts.sample[path] = owner
+            description.write(self._machine, facts, DUMPS)
             self._rsync(["--delete", "--", f"{DUMPS}/"], target=layout.DIRECTORY)
-        for path in described.unsettled:
+        for path in facts.unsettled:
             self._say(f"warning: {errors.printable(path)} kept changing during the copy")
-        return described
+        return facts
 
     def _data_directories(self) -> dict[str, str]:
         points = self._description.points
@@ -138,20 +138,25 @@ class SpareCopy(saving.Backup):
     def _describe_machine(self) -> None:
         """Add the packages and the firewalls. That takes seconds, so the result is kept."""
         machine = self._machine
-        described = self._description
-        known = documents.read(machine, MACHINE_FACTS, Description)
-        if known and 0 <= described.time - known.time < MAX_FACTS_AGE:
-            search = ["find", *_FACTS_SOURCES, "-newerct", f"@{known.time - _TIMESTAMP_STEP:.3f}"]
+        facts = self._description
+        cached_facts = documents.read(machine, MACHINE_FACTS, Description)
+        if cached_facts and 0 <= facts.time - cached_facts.time < MAX_FACTS_AGE:
+            search = [
+                "find",
+                *_FACTS_SOURCES,
+                "-newerct",
+                f"@{cached_facts.time - _TIMESTAMP_STEP:.3f}",
+            ]
             if not changes.output_of(self.capture([*search, "-print", "-quit"], ENVIRONMENT)):
                 for name in description.OF_MACHINE:
-                    setattr(described, name, getattr(known, name))
+                    setattr(facts, name, getattr(cached_facts, name))
                 return
         gaps: list[str] = []
-        description.add_machine(machine, self._view, self._plan.site, described, gaps.append)
+        description.add_machine(machine, self._view, self._plan.site, facts, gaps.append)
         for gap in gaps:
             self._say(f"warning: {gap}")
         if not gaps:
-            documents.write(machine, MACHINE_FACTS, described)
+            documents.write(machine, MACHINE_FACTS, facts)
 
     def _now(self) -> float:
         """Return a time that is before the ctime of each later change."""
@@ -165,10 +170,10 @@ class SpareCopy(saving.Backup):
 
     def _send_changes(self, since: float) -> float:
         """Send what has changed. Return the time from which changes may be missing."""
-        begun = self._now()
+        start_time = self._now()
         rules = [*changes.deleting_side_files(), changes.ANY_FILE]
         self._send_below(self._search(since).paths, "--delete", rules)
-        return begun
+        return start_time
 
     def _send_snapshot(self, directories: set[str], since: float) -> list[str]:
         """Send the files of each directory from one moment. Return those for which that fails."""
@@ -197,7 +202,7 @@ class SpareCopy(saving.Backup):
         """
         moving: changes.Places = {}
         for number in range(MAX_ADDING_PASSES):
-            begun = self._now()
+            start_time = self._now()
             found = self._search(since)
             moving = found.moved(moving) if number else found.places
             rules = [*changes.without_indexes(), changes.ANY_FILE]
@@ -206,7 +211,7 @@ class SpareCopy(saving.Backup):
             # The first search, too, can miss a file that is moving. So a second pass always runs.
             if number and not moving:
                 break
-            since = begun
+            since = start_time
         return {os.path.dirname(min(paths)) for paths in moving.values()}
 
     def _send_below(self, paths: set[str], option: str, rules: list[str]) -> set[str]:

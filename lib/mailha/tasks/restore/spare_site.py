@@ -18,51 +18,51 @@ from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.record import EarlierSite, Restore, RestoreRecord
 
 
-def left_by(begun: RestoreRecord | None) -> EarlierSite:
+def left_by(last_restore: RestoreRecord | None) -> EarlierSite:
     """Return what the restores of a spare have brought so far. begun: the last one."""
-    if begun is None or begun.earlier is None:
+    if last_restore is None or last_restore.earlier is None:
         return EarlierSite()
-    site = copy.deepcopy(begun.earlier)
-    if places.SET_ASIDE in begun.done:
-        site.sources = sorted({*site.sources, *(place.source for place in begun.places)})
+    site = copy.deepcopy(last_restore.earlier)
+    if places.SET_ASIDE in last_restore.done:
+        site.sources = sorted({*site.sources, *(place.source for place in last_restore.places)})
         site.own = []
     return site
 
 
-def add_entries(earlier: EarlierSite, entries: set[str]) -> set[str]:
+def add_entries(site: EarlierSite, entries: set[str]) -> set[str]:
     """Note the backup's entries of a directory such as /home. Return all that the pair has had."""
-    earlier.own += sorted(filter(os.path.lexists, entries.difference(earlier.paths)))
-    earlier.paths = sorted(entries.union(earlier.paths))
-    return set(earlier.paths)
+    site.own += sorted(filter(os.path.lexists, entries.difference(site.paths)))
+    site.paths = sorted(entries.union(site.paths))
+    return set(site.paths)
 
 
-def retire_units(restore: Restore, earlier: EarlierSite, present: set[str]) -> None:
+def retire_units(restore: Restore, site: EarlierSite, present: set[str]) -> None:
     """Stop and disable the units that have left the site."""
-    gone = sorted(set(earlier.units) - present)
+    gone = sorted(set(site.units) - present)
     units.stop(restore.node, gone)
     units.disable(restore.node, gone)
-    earlier.units = sorted(present)
+    site.units = sorted(present)
     restore.save()
 
 
 def discard_files(
-    restore: Restore, earlier: EarlierSite, saved: ExtractedBackup, copied: list[str]
+    restore: Restore, site: EarlierSite, backup: ExtractedBackup, copied: list[str]
 ) -> None:
     """Move the files that the pair has deleted to OVERWRITTEN. copied: those that it has now."""
-    gone = {path for path in earlier.paths if not os.path.lexists(saved.directory + path)}
+    gone = {path for path in site.paths if not os.path.lexists(backup.directory + path)}
     for path in sorted(gone):
         is_directory = os.path.isdir(path) and not os.path.islink(path)
         if os.path.lexists(path) and not is_directory:
             configuration.move_away(restore.machine, path)
     # A deleted home directory stays in the list until the data are replaced.
-    earlier.paths = sorted({*filter(os.path.lexists, earlier.paths), *copied})
+    site.paths = sorted({*filter(os.path.lexists, site.paths), *copied})
 
 
-def reuse_data(restore: Restore, earlier: EarlierSite) -> None:
+def reuse_data(restore: Restore, site: EarlierSite) -> None:
     """Move the earlier data to where the copy of the backup is made, which then updates them."""
     for number, place in enumerate(restore.record.places):
-        if place.source in earlier.sources and os.path.isdir(place.source):
-            places.move_to_work(restore, number, earlier.own)
+        if place.source in site.sources and os.path.isdir(place.source):
+            places.move_to_work(restore, number, site.own)
 
 
 def remove_empty_asides(restore: Restore) -> None:
