@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The task `mailha spare`.
 
+Begin with sending.send(). It shows one copy from the first request to its result, and names what
+the spare does meanwhile. command.TABLE leads from each option to its function.
+
 command     the options, and the table of what each one does in each state
 state       the state of a machine as a spare
 

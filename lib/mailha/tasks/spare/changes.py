@@ -42,13 +42,12 @@ class Changes(NamedTuple):
         return set().union(*self.places.values())
 
     def moved(self, old_places: Places) -> Places:
-        """Return the new places of those inodes that have left all of their earlier ones."""
-        present = {inode: self.places[inode] for inode in old_places if inode in self.places}
-        return {
-            inode: paths
-            for inode, paths in present.items()
-            if set(paths).isdisjoint(old_places[inode])
-        }
+        """Return the new places of those inodes that have left all of their old ones."""
+        new_places = {}
+        for inode, old_paths in old_places.items():
+            if inode in self.places and set(self.places[inode]).isdisjoint(old_paths):
+                new_places[inode] = self.places[inode]
+        return new_places
 
 
 def search(paths: Sequence[str], since: float) -> list[str]:
@@ -100,7 +99,11 @@ def only_below(paths: Iterable[str]) -> list[str]:
     As arguments, the parents of these paths could be links of a user by now.
     """
     changed = set(paths)
-    tops = {_pattern(path) for path in changed if changed.isdisjoint(ancestors([path]))}
+    tops = set()
+    for path in changed:
+        has_changed_parent = not changed.isdisjoint(ancestors([path]))
+        if not has_changed_parent:
+            tops.add(_pattern(path))
     rules = [f"+ {path}/" for path in set(ancestors(tops)) if path]
     rules += [f"+ {path}/***" for path in tops]
     return [*sorted(rules), "- *"]
@@ -123,16 +126,20 @@ def hiding(paths: Iterable[str]) -> list[str]:
 
 def deleting_side_files(directories: Iterable[str] = ()) -> list[str]:
     """Return the rules with which --delete deletes only side files: all, or in some directories."""
+    prefixes = [f"{_pattern(directory)}/" for directory in directories]
+    if not prefixes:
+        prefixes = [""]
     rules = ["P */"]
-    for prefix in [f"{_pattern(directory)}/" for directory in directories] or [""]:
+    for prefix in prefixes:
         rules += [f"R {prefix}*{ending}" for ending in SIDE_FILES]
     return [*rules, "P *"]
 
 
 def without_indexes() -> list[str]:
     """Return the rules that leave out side files and Dovecot's indexes, but no such folder."""
+    side_file_patterns = [f"*{ending}" for ending in SIDE_FILES]
     rules = []
-    for pattern in ("dovecot*.index*", *(f"*{ending}" for ending in SIDE_FILES)):
+    for pattern in ["dovecot*.index*", *side_file_patterns]:
         rules += [f"+ {pattern}/", f"- {pattern}"]
     return rules
 
@@ -144,7 +151,10 @@ def written_directories(output: bytes) -> tuple[set[str], set[str]]:
     for kind, name in re.findall(rb"(?m)^([<>h]f|cd)\S* +/*(.*)$", output):
         path = re.sub(rb"\\#([0-3][0-7]{2})", lambda code: bytes([int(code[1], 8)]), name)
         directory = os.path.dirname(f"/{os.fsdecode(path)}")  # that of a directory ends with "/"
-        (created if kind == b"cd" else changed).add(directory)
+        if kind == b"cd":
+            created.add(directory)
+        else:
+            changed.add(directory)
     return changed, created
 
 

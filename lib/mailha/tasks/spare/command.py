@@ -132,10 +132,12 @@ def declare(parser: argparse.ArgumentParser) -> None:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Do what the options ask for, on a node or on the spare. Raises errors.Failed."""
     _require_valid(options)
-    option = next((name for name in _OPTIONS if getattr(options, name)), "show")
     try:
-        # The old pair must get its reply also from a former spare whose cluster is down.
-        action = on_spare.receive if options.receive else look_up(option, state.read(machine))
+        if options.receive:
+            # The old pair must get its reply also from a former spare whose cluster is down.
+            on_spare.receive(machine, terminal, options)
+            return
+        action = look_up(_main_option(options), state.read(machine))
         if isinstance(action, Refusal):
             raise errors.Failed(action.cause, remedy=action.remedy)
         action(machine, terminal, options)
@@ -143,9 +145,20 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         raise failure("use", str(error.filename), error) from None
 
 
+def _main_option(options: argparse.Namespace) -> str:
+    for name in _OPTIONS:
+        if getattr(options, name):
+            return name
+    return "show"
+
+
 def look_up(option: str, present: State) -> Action | Refusal:
     """Return the one entry of TABLE for an option and a state."""
-    [entry] = [row[2] for row in TABLE if option in row[0].split() and present in row[1]]
+    entries = []
+    for option_names, states, action in TABLE:
+        if option in option_names.split() and present in states:
+            entries.append(action)
+    [entry] = entries
     return entry
 
 
@@ -161,8 +174,11 @@ def _require_valid(options: argparse.Namespace) -> None:
             raise Invalid(f"--interval must be between 1 and {MAX_INTERVAL} minutes")
         if options.copy or options.undo or options.prove or options.pair_is_gone:
             raise Invalid("--interval stands alone, or with HOST")
-    if (options.name or options.address) and not options.pair_is_gone:
+    has_takeover_option = options.name or options.address
+    if has_takeover_option and not options.pair_is_gone:
         raise Invalid("--from and --address need --pair-is-gone")
     allowed = {ONLY_COPY} if options.undo else set()
-    if set(options.ignore) - allowed and not (options.prove or options.pair_is_gone):
+    names_for_restore = set(options.ignore) - allowed
+    runs_restore = options.prove or options.pair_is_gone
+    if names_for_restore and not runs_restore:
         raise Invalid(f"--ignore needs --prove or --pair-is-gone; --undo takes only {ONLY_COPY}")

@@ -61,15 +61,20 @@ def arrived(machine: Machine) -> list[str]:
 
 
 def _names(machine: Machine, prefix: str) -> list[str]:
-    names = machine.files.names(DIRECTORY)
-    return sorted(name[len(prefix) :] for name in names if re.fullmatch(prefix + _NAME, name))
+    names = []
+    for entry in machine.files.names(DIRECTORY):
+        if re.fullmatch(prefix + _NAME, entry):
+            names.append(entry.removeprefix(prefix))
+    return sorted(names)
 
 
 @contextlib.contextmanager
 def locked(machine: Machine) -> Iterator[None]:
     """Wait until no other process changes the copies."""
-    while (lock := machine.files.lock(LOCK)) is None:
+    lock = machine.files.lock(LOCK)
+    while lock is None:
         machine.clock.sleep(1)
+        lock = machine.files.lock(LOCK)
     try:
         yield
     finally:
@@ -78,8 +83,10 @@ def locked(machine: Machine) -> Iterator[None]:
 
 def open_mirror(machine: Machine) -> None:
     """Prepare a transfer. The description is deleted, because the pair sends it last."""
-    for path in (MIRROR + parent for parent in sorted(ancestors([description.FILE]))):
-        if os.path.islink(machine.root + path):
+    for parent in sorted(ancestors([description.FILE])):
+        path = MIRROR + parent
+        may_lead_out_of_mirror = os.path.islink(machine.root + path)
+        if may_lead_out_of_mirror:
             machine.files.remove(path)
         machine.files.make_directory(path)
     machine.files.remove(MIRROR + description.FILE)
@@ -93,43 +100,63 @@ def give_up_arrived(machine: Machine) -> None:
 
 def close_mirror(machine: Machine) -> None:
     """Make the mirror a complete copy. Raises errors.Failed."""
-    description.read(Machine(machine.root + MIRROR))
+    description.read(Machine(machine.root + MIRROR))  # only a complete transfer has brought one
     moment = machine.clock.wall()
-    for newest in finished(machine)[-1:]:  # the clock may have been set back
-        moment = max(moment, calendar.timegm(time.strptime(newest, _TIME_FORMAT)) + 1)
-    _rename(machine, MIRROR, f"{MIRROR}-{time.strftime(_TIME_FORMAT, time.gmtime(moment))}")
+    names = finished(machine)
+    if names:
+        # The new name must sort last, even if the clock has been set back.
+        newest_moment = calendar.timegm(time.strptime(names[-1], _TIME_FORMAT))
+        moment = max(moment, newest_moment + 1)
+    name = time.strftime(_TIME_FORMAT, time.gmtime(moment))
+    _rename(machine, MIRROR, f"{MIRROR}-{name}")
 
 
 def store(machine: Machine, needed: Collection[str]) -> None:
     """Make a finished copy from a closed mirror. needed: the copies that must not expire."""
     for name in arrived(machine):
-        source = f"{MIRROR}-{name}"
+        closed_mirror = f"{MIRROR}-{name}"
         older = finished(machine)
-        if name not in older:
+        is_stored = name in older  # by a run that was interrupted before its last rename
+        if not is_stored:
             _delete(machine, SCRATCH)
-            for old in sorted(set(older) - kept([*older, name]) - set(needed)):
-                _rename(machine, f"{DIRECTORY}/{old}", SCRATCH)
-                _delete(machine, SCRATCH)
-            _delete_former_paths(machine, source)
-            _copy_to_scratch(machine, source, older)
+            _delete_expired(machine, older, name, needed)
+            _delete_former_paths(machine, closed_mirror)
+            _copy_to_scratch(machine, closed_mirror, older)
             _rename(machine, SCRATCH, f"{DIRECTORY}/{name}")
-        _rename(machine, source, MIRROR)
+        _rename(machine, closed_mirror, MIRROR)
+
+
+def _delete_expired(
+    machine: Machine, older: list[str], new_name: str, needed: Collection[str]
+) -> None:
+    """Delete the finished copies that the complete copy `new_name` displaces."""
+    kept_names = kept([*older, new_name])
+    for name in sorted(older):
+        has_expired = name not in kept_names and name not in needed
+        if has_expired:
+            # A copy that is half deleted must not have the name of a finished one.
+            _rename(machine, f"{DIRECTORY}/{name}", SCRATCH)
+            _delete(machine, SCRATCH)
 
 
 def _copy_to_scratch(machine: Machine, source: str, older: list[str]) -> None:
     node = local(machine)
     scratch = machine.root + SCRATCH
-    links = [f"--link-dest={machine.root}{DIRECTORY}/{newest}" for newest in older[-1:]]
+    links = []
+    if older:
+        links.append(f"--link-dest={machine.root}{DIRECTORY}/{older[-1]}")
     paths = ["--", f"{machine.root}{source}/", scratch]
     run = functools.partial(node.attempt, timeout=COPY_TIMEOUT, watched="storing the copy")
     reply = run([*RSYNC, *links, *paths])
-    if os.strerror(errno.EMLINK) in reply.stderr:
+    has_too_many_links = os.strerror(errno.EMLINK) in reply.stderr
+    if has_too_many_links:
         # An attachment can have thousands of names in each copy. This copy then gets its own file.
         crowded = ["-type", "f", "-links", f"+{MAX_LINKS}"]
-        found = node.run(["find", scratch, *crowded, "-print0"], timeout=COPY_TIMEOUT)
-        node.run(["xargs", "-0r", "rm"], stdin=found, timeout=COPY_TIMEOUT)
+        crowded_files = node.run(["find", scratch, *crowded, "-print0"], timeout=COPY_TIMEOUT)
+        node.run(["xargs", "-0r", "rm"], stdin=crowded_files, timeout=COPY_TIMEOUT)
         reply = run([*RSYNC, "--delete", *paths])
-    if reply.code:
+    is_incomplete = reply.code != 0
+    if is_incomplete:
         _delete(machine, SCRATCH)
         cause = errors.one_line(reply.stderr.partition("\n")[0])
         raise errors.Failed(f"cannot store the copy in {DIRECTORY}: {cause}")
@@ -139,36 +166,45 @@ def kept(names: Collection[str]) -> set[str]:
     """Return the copies that do not expire. Many new copies cannot displace those of past days."""
     first_of_day: dict[str, str] = {}
     for name in sorted(names):
-        first_of_day.setdefault(name.rpartition("-")[0], name)
-    return {*sorted(names)[-2:], *list(first_of_day.values())[-KEPT_DAYS:]}
+        day = name.rpartition("-")[0]
+        first_of_day.setdefault(day, name)
+    newest_copies = sorted(names)[-2:]
+    daily_copies = list(first_of_day.values())[-KEPT_DAYS:]
+    return {*newest_copies, *daily_copies}
 
 
 def finish_for_good(machine: Machine) -> None:
     """No further copy will come. Use a closed mirror as it is, and make room on a full disk."""
-    for name in set(arrived(machine)) - set(finished(machine)):
+    unstored_names = set(arrived(machine)) - set(finished(machine))
+    for name in unstored_names:
         _rename(machine, f"{MIRROR}-{name}", f"{DIRECTORY}/{name}")
     [disk] = space.measure(machine, [DIRECTORY], COPY_TIMEOUT)
-    if disk.percent >= FULL_PERCENT:
+    is_disk_full = disk.percent >= FULL_PERCENT
+    if is_disk_full:  # neither directory is a complete copy
         _delete(machine, SCRATCH, MIRROR)
 
 
 def delete_all(machine: Machine) -> None:
     """Delete the mirror and all copies."""
-    closed = [f"{MIRROR}-{name}" for name in arrived(machine)]
-    _delete(machine, SCRATCH, MIRROR, *closed, *(f"{DIRECTORY}/{n}" for n in finished(machine)))
+    closed_mirrors = [f"{MIRROR}-{name}" for name in arrived(machine)]
+    finished_copies = [f"{DIRECTORY}/{name}" for name in finished(machine)]
+    _delete(machine, SCRATCH, MIRROR, *closed_mirrors, *finished_copies)
 
 
 def _delete_former_paths(machine: Machine, mirror: str) -> None:
     """Delete what has left the site. rsync deletes only within the paths that it is given."""
-    paths = {*description.read(Machine(machine.root + mirror)).paths, layout.DIRECTORY}
-    parents = set(ancestors(paths))
+    facts = description.read(Machine(machine.root + mirror))
+    site_paths = {*facts.paths, layout.DIRECTORY}
+    parents = set(ancestors(site_paths))
     pending = [""]
-    for directory in pending:
+    while pending:
+        directory = pending.pop(0)
         for entry in list(os.scandir(machine.root + mirror + directory)):
             path = f"{directory}/{entry.name}"
-            if path in paths:
+            if path in site_paths:
                 continue
-            if path in parents and entry.is_dir(follow_symlinks=False):
+            leads_to_site_path = path in parents and entry.is_dir(follow_symlinks=False)
+            if leads_to_site_path:
                 pending.append(path)
             else:
                 _delete(machine, mirror + path)
@@ -182,5 +218,5 @@ def _rename(machine: Machine, old: str, new: str) -> None:
 
 
 def _delete(machine: Machine, *paths: str) -> None:
-    command = ["rm", "-rf", "--", *(machine.root + path for path in paths)]
-    local(machine).run(command, timeout=COPY_TIMEOUT)
+    full_paths = [machine.root + path for path in paths]
+    local(machine).run(["rm", "-rf", "--", *full_paths], timeout=COPY_TIMEOUT)

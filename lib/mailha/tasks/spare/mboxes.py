@@ -103,7 +103,9 @@ class MboxSnapshot:
                     # Most empty files are no mbox. If one was, this search has found the messages.
                     restless &= self._mboxes.keys()
                 is_settled = self._settled_owners >= self._mboxes.keys()
-                if not restless or (is_settled and number >= COMMON_ROUNDS):
+                has_common_moment = not restless
+                own_moments_suffice = is_settled and number >= COMMON_ROUNDS
+                if has_common_moment or own_moments_suffice:
                     break
                 self._clock.sleep(CLOCK_TICK)
             self._add_to_target()
@@ -121,6 +123,7 @@ class MboxSnapshot:
                     restless.add(owner)
                 continue
             paths = sorted({*self._mboxes[owner], *files.others})
+            # Each file is read, also after one that is not steady: the next round compares it.
             verdicts = [self._read(path, owner, round_start) for path in paths]
             if all(verdicts):
                 self._accept(paths)
@@ -141,7 +144,8 @@ class MboxSnapshot:
                 is_mbox = snapshot.is_mbox(directory, path)
                 status = os.lstat(f"{directory}/{name}")
                 may_be_emptied = status.st_size == 0 and not name.endswith((_DOTLOCK, *SIDE_FILES))
-                if is_mbox or (may_be_emptied and size > 0):
+                was_just_emptied = may_be_emptied and size > 0
+                if is_mbox or was_just_emptied:
                     owned[_owner(path, status)].mboxes.append(path)
                 elif may_be_emptied or _MDBOX_FILE.fullmatch(name):
                     owned[_owner(path, status)].others.append(path)
@@ -184,7 +188,8 @@ class MboxSnapshot:
         if previous and _is_current(previous, status):
             return is_unchanged
         self._base.create(os.path.dirname(path))
-        if status.st_size > min(snapshot.MAX_SIZE, self._base.room):
+        is_too_large_to_copy = status.st_size > min(snapshot.MAX_SIZE, self._base.room)
+        if is_too_large_to_copy:
             self._settled_owners.discard(owner)
             self._send(path)
             version = FileVersion(status, now, "")
@@ -192,7 +197,8 @@ class MboxSnapshot:
             version = FileVersion(status, now, self._copy(source, status.st_size))
         is_steady = is_unchanged or _has_grown(previous, version)
         self._replace_newest(path, version)
-        if _stamp(os.lstat(source)) != _stamp(status):
+        has_changed_while_read = _stamp(os.lstat(source)) != _stamp(status)
+        if has_changed_while_read:
             self._replace_newest(path, None)
             return False
         return is_steady
@@ -218,8 +224,10 @@ class MboxSnapshot:
 
     def _drop(self, path: str, version: FileVersion | None) -> None:
         """Delete a local copy, unless it is still needed."""
+        if version is None or not version.copy:
+            return
         is_needed = version in (self._newest.get(path), self._accepted.get(path))
-        if version and version.copy and not is_needed:
+        if not is_needed:
             os.unlink(version.copy)
             self._base.room += version.status.st_size
 
@@ -252,7 +260,9 @@ def _is_current(version: FileVersion, status: os.stat_result) -> bool:
 
 def _has_grown(old: FileVersion | None, new: FileVersion) -> bool:
     """Return True if the new copy is the old one with more text at its end."""
-    if old is None or not old.copy or not new.copy or new.status.st_size <= old.status.st_size:
+    if old is None or not old.copy or not new.copy:
+        return False
+    if new.status.st_size <= old.status.st_size:
         return False
     with contextlib.suppress(ValueError), opened(old.copy) as start, opened(new.copy) as whole:
         while block := start.read(_BLOCK_SIZE):

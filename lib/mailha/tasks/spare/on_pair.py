@@ -74,19 +74,24 @@ def add(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     view = _active_view(machine)
     plan.require_suitable_pair(machine)
     present = plan.present_target(machine, view)
-    interval = options.interval or (present.settings.interval if present else DEFAULT_INTERVAL)
+    default_interval = present.settings.interval if present else DEFAULT_INTERVAL
+    interval = options.interval or default_interval
+
+    # Check the machine, and show the plan.
     host = _log_in(machine, terminal, options, present)
     items = [("  -", text) for text in plan.describe(machine, view, host, interval)]
     new = plan.new_target(machine, host, interval)
-    if not (present and _has_same_key(present, new)):
+    is_present_spare = present is not None and _has_same_key(present, new)
+    if not is_present_spare:
         plan.require_own_copies(machine, view, host)
-    fallback = _ask_other_spare(machine, view, present, new)
+    fallback_state = _ask_other_spare(machine, view, present, new)
+    fallback = present if fallback_state else None
     for warning in plan.warnings(machine):
         terminal.warn(warning)
     terminal.say(f"{host.name} becomes the spare of this pair:")
     terminal.items(items)
-    if present and fallback:
-        terminal.say(f"It replaces {present.settings.host}, which stays the spare if that fails.")
+    if fallback:
+        terminal.say(f"It replaces {fallback.settings.host}, which stays the spare if that fails.")
     elif present:
         terminal.say(
             f"It replaces the present spare {present.settings.host}, unless it is that machine."
@@ -94,31 +99,35 @@ def add(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if not task.confirm(terminal, options):
         return
     _require_unchanged(machine, view)
-    new = new._replace(settings=new.settings._replace(since=int(machine.clock.wall())))
+
+    # Send the copies to the new spare, and wait for its first restore test.
+    settings = new.settings._replace(since=int(machine.clock.wall()))
+    new = new._replace(settings=settings)
     last_contact = history.read(machine).spare
     plan.admit(machine, view, host)
     plan.switch(machine, view, new, SpareContact())
+    test_failure = errors.Failed(
+        f"{host.name} has got a copy, but its restore test has failed",
+        remedy=f"'mailha spare --prove' on {host.name} shows why",
+    )
     try:
         keys.remove_keys([local(machine), host])
-        is_proved = _copy_and_test(
-            machine, terminal, sending.SpareLink(machine, view, new.settings)
-        )
-        failure = errors.Failed(
-            f"{host.name} has got a copy, but its restore test has failed",
-            remedy=f"'mailha spare --prove' on {host.name} shows why",
-        )
+        link = sending.SpareLink(machine, view, new.settings)
+        is_proved = _copy_and_test(machine, terminal, link)
         # A site whose test fails on each machine can still change its spare.
-        if not is_proved and fallback and _is_proved(fallback):
-            raise failure
+        is_fallback_proved = fallback_state is not None and _is_proved(fallback_state)
+        if is_fallback_proved and not is_proved:
+            raise test_failure
     except errors.Failed:
-        if present and fallback:
-            _return_to(machine, terminal, view, present, new, last_contact)
+        if fallback:
+            _return_to(machine, terminal, view, fallback, new, last_contact)
         raise
-    if present and fallback:
-        _release(machine, terminal, view, present)
+
+    if fallback:
+        _release(machine, terminal, view, fallback)
     _show(machine, terminal, new.settings)
     if not is_proved:
-        raise failure
+        raise test_failure
 
 
 def _log_in(
@@ -130,8 +139,10 @@ def _log_in(
         if present is None:
             return ""
         new = plan.new_target(machine, host, 0)
-        is_changed = _has_same_address(present, new) and not _has_same_key(present, new)
-        return "its host key is new" if is_changed and not keys.has_joined(machine, host) else ""
+        has_new_key = _has_same_address(present, new) and not _has_same_key(present, new)
+        if has_new_key and not keys.has_joined(machine, host):
+            return "its host key is new"
+        return ""
 
     keys.forget_earlier_login(machine, options.host)
     return joining.log_in(
@@ -151,11 +162,16 @@ def _ask_other_spare(
     machine: Machine, view: View, present: Target | None, new: Target
 ) -> SpareState | None:
     """Return the reply of the present spare, if that is another machine and accepts copies."""
-    if present and not _has_same_address(present, new) and not _has_same_key(present, new):
-        with contextlib.suppress(errors.Failed):
-            state = sending.SpareLink(machine, view, present.settings).ask(receiving.STATE)
-            return None if state.is_serving else state
-    return None
+    if present is None:
+        return None
+    may_be_same_machine = _has_same_address(present, new) or _has_same_key(present, new)
+    if may_be_same_machine:
+        return None
+    try:
+        state = sending.SpareLink(machine, view, present.settings).ask(receiving.STATE)
+    except errors.Failed:
+        return None
+    return None if state.is_serving else state
 
 
 def _is_proved(state: SpareState) -> bool:
@@ -184,7 +200,7 @@ def _return_to(
     new: Target,
     last_contact: SpareContact | None,
 ) -> None:
-    """Undo a change of the spare. recorded: the last contact before that change."""
+    """Undo a change of the spare. last_contact: the last one before that change."""
     try:
         plan.switch(machine, view, previous, spare.contact_with(previous.settings, last_contact))
     except errors.Failed as error:
@@ -244,7 +260,8 @@ def _copy(machine: Machine, terminal: Terminal, link: sending.SpareLink) -> None
     except KeyboardInterrupt:
         raise KeyboardInterrupt("The copy continues; 'mailha spare' shows its result.") from None
     contact = link.last_contact()
-    if (contact.copied or 0) < request_time:
+    last_copy_time = contact.copied or 0
+    if last_copy_time < request_time:
         raise errors.Failed(
             f"the copy has failed: {contact.failure or 'it was killed'}",
             remedy=f"'journalctl -u {sending.UNIT}' has its log",
@@ -258,5 +275,6 @@ def _show(machine: Machine, terminal: Terminal, settings: SpareSettings) -> None
     for finding in findings:
         terminal.warn(f"{finding.found}; {finding.remedy}")
     reason = spare.contact_with(settings, last_contact).failure
-    if reason and not any(reason in finding.found for finding in findings):
+    is_reported = any(reason in finding.found for finding in findings)
+    if reason and not is_reported:
         terminal.warn(f"the last copy has failed: {reason}")

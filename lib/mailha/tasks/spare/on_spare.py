@@ -68,8 +68,10 @@ def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     newest = None
     for name in serving.complete_copies(machine):
         newest = description.read(serving.open_copy(machine, name))
-        proved = when(record.proved, now) if record.proved and name == record.proved_copy else ""
-        rows.append([name, when(newest.time, now), proved])
+        test_time = ""
+        if record.proved and name == record.proved_copy:
+            test_time = when(record.proved, now)
+        rows.append([name, when(newest.time, now), test_time])
     terminal.table(rows)
     if machine.files.is_locked(proof.LOCK):
         terminal.say(f"A copy is being restored; 'journalctl -fu {proof.UNIT}' shows a test.")
@@ -91,7 +93,8 @@ def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
 
 def delete_unreleased(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Refuse to delete the copies of a pair that still relies on them, or that is lost."""
-    if ONLY_COPY not in options.ignore:
+    accepts_loss = ONLY_COPY in options.ignore
+    if not accepts_loss:
         raise errors.Failed(
             "the pair has not given up this spare, so its mail may exist only in these copies",
             remedy="run 'mailha spare --undo' on the active node first. If the pair is lost, use "
@@ -104,7 +107,9 @@ def delete(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
     """Delete the copies, and all that makes this machine a spare."""
     node = local(machine)
     planned_state = state.read(machine)
-    if planned_state is not State.RELEASED and ONLY_COPY not in options.ignore:
+    pair_has_the_mail = planned_state is State.RELEASED
+    accepts_loss = ONLY_COPY in options.ignore
+    if not pair_has_the_mail and not accepts_loss:
         _require_newest_served(machine)
     terminal.say(f"All copies in {copies.DIRECTORY} are deleted, and the pair's key is removed.")
     if receiving.is_serving(machine):
@@ -115,7 +120,8 @@ def delete(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
         return
     units.stop(node, [proof.UNIT])
     with proof.exclusive(machine):  # a takeover holds this lock
-        if state.read(machine) is not planned_state:
+        has_state_changed = state.read(machine) is not planned_state
+        if has_state_changed:
             task.require_shown([], ["the state of this spare has changed"])
         receiving.authorize(machine, [])
         receiving.stop_receivers(machine)
@@ -129,7 +135,8 @@ def _require_newest_served(machine: Machine) -> None:
     """Raise errors.Failed unless the site on this machine has come from the newest copy."""
     served_copy = serving.served_copy(machine)
     newest = max(serving.complete_copies(machine), default="")
-    if newest <= served_copy:
+    may_have_later_mail = newest > served_copy  # a name is a time, and "" precedes each
+    if not may_have_later_mail:
         return
     if not served_copy:
         raise errors.Failed(
@@ -159,9 +166,11 @@ def take_over(machine: Machine, terminal: Terminal, options: argparse.Namespace)
     if not options.yes:
         task.require_shown(choice, check())
     try:
-        serving.take_over(machine, choice, [*proof.read(machine).ignored, *options.ignore])
+        ignored = [*proof.read(machine).ignored, *options.ignore]
+        serving.take_over(machine, choice, ignored)
     except errors.Failed:
-        if machine.files.exists(contents.RESTORED):  # a part of the site serves
+        serves_in_part = machine.files.exists(contents.RESTORED)
+        if serves_in_part:
             _show_dns_changes(machine, terminal, [choice.address])
         raise
     _show_dns_changes(machine, terminal, _served_site(machine).floating)
@@ -230,7 +239,8 @@ def _show_dns_changes(machine: Machine, terminal: Terminal, addresses: list[str]
         terminal.say("The site has kept its addresses, so the DNS needs no change.")
         return
     terminal.say(f"Change these DNS records. Behind NAT, use the public address for {main}.")
-    terminal.items([(f"  {kind}", text) for kind, text in serving.dns_changes(machine, lost, main)])
+    changes = serving.dns_changes(machine, lost, main)
+    terminal.items([(f"  {kind}", text) for kind, text in changes])
 
 
 def _served_site(machine: Machine) -> contents.Contents:

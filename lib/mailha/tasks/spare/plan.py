@@ -36,7 +36,7 @@ finished copies, the mirror, and the dump that is arriving."""
 def require_suitable_pair(machine: Machine) -> Contents:
     """Return the site list. Raises errors.Failed unless a spare could restore and test a copy."""
     site = layout.read_site_list(machine)
-    (settings, _) = watch_settings.read(machine)
+    settings, _ = watch_settings.read(machine)
     instead = "send a backup to the second location with 'mailha backup'"
     if not site.group:
         raise errors.Failed(
@@ -69,8 +69,11 @@ def describe(machine: Machine, view: View, host: Node, interval: int) -> Iterato
     disk = os.path.dirname(sending.keys_directory(machine, view))
     [usage] = space.measure(machine, [disk], TIMEOUT)
     system = packages.list_software(machine, [])["system"]
-    sizes = {"used": usage.used, "databases": _size_of_databases(machine, view, site)}
-    if warning := host.call(require_fresh, addresses=site.floating, system=system, **sizes):
+    databases = _size_of_databases(machine, view, site)
+    warning = host.call(
+        require_fresh, addresses=site.floating, system=system, used=usage.used, databases=databases
+    )
+    if warning:
         yield warning
     yield f"It accepts a key that can only send copies to {copies.DIRECTORY}."
     yield f"The active node sends a copy now, and then every {interval} min."
@@ -112,20 +115,22 @@ def require_fresh(
         raise errors.Failed("this machine already has a mail server", remedy=again)
     if corosync.has_resources(node):
         raise errors.Failed("this machine is a node of a cluster", remedy=again)
-    if pair and set(pair.addresses).isdisjoint(addresses):
+    if pair and set(pair.addresses).isdisjoint(addresses):  # another pair would displace its copies
         raise errors.Failed(
             f"this machine is the spare of the pair at {pair.addresses[0]}",
             remedy=f"{again}; or delete that pair's copies there with 'mailha spare --undo'",
         )
     serving.own_address(machine, addresses)
-    if (own := packages.list_software(machine, [])["system"]) != system:
+    own_system = packages.list_software(machine, [])["system"]
+    if own_system != system:
         raise errors.Failed(
-            f"this machine runs {own}, but the pair runs {system}",
+            f"this machine runs {own_system}, but the pair runs {system}",
             remedy="install the same release of the distribution",
         )
     if pair:
         return ""
-    if set(machine.files.names(copies.DIRECTORY)) - {"lost+found"}:
+    foreign_entries = set(machine.files.names(copies.DIRECTORY)) - {"lost+found"}
+    if foreign_entries:
         raise errors.Failed(f"{copies.DIRECTORY} is not empty", remedy="move its contents away")
     return _check_room(machine, used - databases, databases)
 
@@ -136,7 +141,10 @@ def _check_room(machine: Machine, files: int, databases: int) -> str:
     has_disk = local(machine).exists(copies.DIRECTORY)
     directory = copies.DIRECTORY if has_disk else os.path.dirname(copies.DIRECTORY)
     [usage] = space.measure(machine, [directory], TIMEOUT)
-    needed = (ROOM_FACTOR - 1) * files if has_disk else ROOM_FACTOR * files + databases
+    if has_disk:
+        needed = (ROOM_FACTOR - 1) * files
+    else:
+        needed = ROOM_FACTOR * files + databases
     shortage = f"{directory} has {space.format_size(usage.free)} free, but the spare needs"
     if usage.free < needed:
         raise errors.Failed(
@@ -162,9 +170,12 @@ def require_own_copies(machine: Machine, view: View, host: Node) -> None:
 def _require_own_copies(machine: Machine, key: str) -> None:
     """A pair that was built again has the old address, and its copies would displace the old."""
     pair = receiving.read_pair(machine)
-    if pair is None or pair.is_released or not serving.complete_copies(machine):
+    if pair is None or pair.is_released:
         return
-    if not key or not receiving.is_authorized(machine, key):
+    if not serving.complete_copies(machine):
+        return
+    is_same_pair = key != "" and receiving.is_authorized(machine, key)
+    if not is_same_pair:
         raise errors.Failed(
             f"this machine has the copies of an earlier pair at {pair.addresses[0]}, which may "
             "hold the only mail",
@@ -264,7 +275,7 @@ def release(machine: Machine, view: View, settings: SpareSettings) -> str:
     except errors.Failed as error:
         warning = f"{settings.host} may still list the pair's key, which is deleted now: {error}"
     units.stop(here, [sending.UNIT])
-    here.remove(*(f"{directory}/{name}" for name in ("key", "key.pub", "known_hosts")))
+    here.remove(f"{directory}/key", f"{directory}/key.pub", f"{directory}/known_hosts")
     with contextlib.suppress(OSError):
         os.rmdir(machine.root + directory)
     properties.remove(machine, spare.PROPERTY_SET)  # last, so that the command can be repeated

@@ -46,7 +46,8 @@ class ProofRecord:
     def is_due(self, now: float) -> bool:
         """Return True if the next copy is to be tested."""
         has_succeeded = self.proved is not None and self.proved >= self.begun
-        return abs(now - self.begun) >= (INTERVAL if has_succeeded else RETRY_INTERVAL)
+        interval = INTERVAL if has_succeeded else RETRY_INTERVAL
+        return abs(now - self.begun) >= interval
 
 
 def read(machine: Machine) -> ProofRecord:
@@ -104,9 +105,10 @@ def restore(name: str, ignored: Sequence[str], *options: str) -> None:
         command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, errors="replace"
     )
     before, prefix, reason = f"\n{result.stderr}".rpartition("\nmailha: ")
-    if result.returncode > 0 and prefix:
+    has_failed_with_reason = result.returncode > 0 and prefix != ""
+    if has_failed_with_reason:
         sys.stderr.write(f"{before}\n"[1:])
         raise errors.Failed(" ".join(reason.split()))
     sys.stderr.write(result.stderr)
-    if result.returncode:
+    if result.returncode != 0:
         raise errors.Failed(f"the restore {describe_exit(result.returncode)}", remedy="try again")

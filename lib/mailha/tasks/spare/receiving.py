@@ -124,9 +124,12 @@ def answer(machine: Machine, request: str, caller: str) -> SpareState:
     if request == LEAVE:
         authorize(machine, [])
         documents.write(machine, PAIR, replace(pair, is_released=True))
-    elif request == STATE or is_serving(machine):
-        pass
-    elif request == BEGIN:
+        return state(machine)
+    if request == STATE:
+        return state(machine)
+    if is_serving(machine):  # no copy may change from now on; the reply says why
+        return state(machine)
+    if request == BEGIN:
         _begin(machine, PairRecord(pair.addresses, caller, machine.clock.wall()))
     elif request == FINISH:
         _finish(machine)
@@ -156,7 +159,8 @@ def _finish(machine: Machine) -> None:
     stop_receivers(machine)
     with copies.locked(machine):
         copies.close_mirror(machine)
-        if machine.files.exists(FULL):
+        has_last_store_failed = machine.files.exists(FULL)
+        if has_last_store_failed:
             _store(machine)
             machine.files.remove(FULL)
     start_unit(machine, STORE_UNIT, "--store")
@@ -182,7 +186,10 @@ def store_and_prove(machine: Machine) -> None:
         _store(machine)
     record = proof.read(machine)
     is_due = record.is_due(machine.clock.wall())
-    if is_due and not is_serving(machine) and not machine.files.is_locked(proof.LOCK):
+    if not is_due or is_serving(machine):  # a test would overwrite the site that serves
+        return
+    is_restore_running = machine.files.is_locked(proof.LOCK)
+    if not is_restore_running:
         start_unit(machine, proof.UNIT, "--prove", *arguments.ignore_options(record.ignored))
 
 
@@ -202,7 +209,8 @@ def stop_receivers(machine: Machine) -> None:
 
 def _store(machine: Machine) -> None:
     record = proof.read(machine)
-    copies.store(machine, [record.copy, record.proved_copy])
+    tested_copies = [record.copy, record.proved_copy]
+    copies.store(machine, tested_copies)
 
 
 def _become_rsync() -> NoReturn:

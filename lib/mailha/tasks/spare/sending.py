@@ -36,7 +36,7 @@ ANSWERED = f"{RUN_DIRECTORY}/answered"
 """Exists if the spare has said, since this node's boot, whether it has taken over."""
 
 _FIRST_RELEASE = "1.4"
-"""A spare of that release does not name it."""
+"""The release of a spare whose reply names none."""
 
 _LOGIN_ERRORS = ("Host key verification failed", "Permission denied (")
 
@@ -102,7 +102,7 @@ class SpareLink:
 
 def _state_in(result: ChildResult) -> SpareState:
     reply = login_text.document(result.stdout, '"is_serving"')
-    if result.code or not reply:
+    if result.code != 0 or not reply:
         lines = os.fsdecode(login_text.message(result.stderr)).strip().splitlines()
         reason = lines[-1].removeprefix("mailha: ") if lines else "the spare gave no reply"
         if any(text in reason for text in _LOGIN_ERRORS):
@@ -123,8 +123,9 @@ def start_if_due(machine: Machine, view: View) -> None:
     if settings is None:
         return
     last = spare.contact_with(settings, history.read(machine).spare)
-    # The timer looks once a minute.
-    if abs(machine.clock.wall() - last.begun) >= 60 * settings.interval - 30:
+    elapsed = abs(machine.clock.wall() - last.begun)
+    is_due = elapsed >= 60 * settings.interval - 30  # the timer runs once a minute
+    if is_due:
         start(machine)
     elif not machine.files.exists(ANSWERED):
         _ask_about_takeover(machine, SpareLink(machine, view, settings))
@@ -147,17 +148,30 @@ def start(machine: Machine) -> None:
 
 
 def send(machine: Machine, view: View, link: SpareLink, say: Reporter) -> None:
-    """Send one copy, and record the result. Raises errors.Failed."""
+    """Send one copy, and record the result. Raises errors.Failed.
+
+    This is the main flow of a spare. receiving.answer() serves each request there.
+    """
     contact = replace(link.last_contact(), begun=machine.clock.wall(), is_running=True)
     link.record(contact)
     try:
+        # 1. The spare stores the previous copy, if that is still to do, and opens its mirror.
         contact.state = link.ask(receiving.BEGIN)
         _require_receiving(contact.state)
         contact.other_release = _other_release(contact.state)
         link.record(contact)
-        facts = SpareCopy(machine, view, link.ssh, link.work, say).transfer()
+
+        # 2. rsync updates the mirror. It cannot reach a finished copy.
+        copy = SpareCopy(machine, view, link.ssh, link.work, say)
+        facts = copy.transfer()
+
+        # 3. The spare closes the mirror, which is now a complete copy. In the background,
+        # receiving.store_and_prove() deletes the expired copies, stores the new one, and starts
+        # the restore test if that is due.
         contact.state = link.ask(receiving.FINISH)
         _require_receiving(contact.state)
+
+        # 4. Only now does `mailha status` count the copy.
         contact.copied = contact.begun
         contact.failure = ""
         contact.failed_dumps = facts.failed_dumps

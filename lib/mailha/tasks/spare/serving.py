@@ -62,7 +62,7 @@ def open_copy(machine: Machine, name: str) -> Machine:
 
 
 def served_copy(machine: Machine) -> str:
-    """Return the copy from which this spare has taken over. mailha 1.4 has not recorded it."""
+    """Return the copy from which this spare has taken over; "" if the file does not name it."""
     return machine.files.text(receiving.SERVING)
 
 
@@ -88,13 +88,16 @@ def choose(machine: Machine, pair: PairRecord, name: str, address: str) -> Choic
         address = address or last.address
         is_copy_fixed = machine.files.exists(RESTORED) or bool(unit.running_task(machine))
         is_address_fixed = is_copy_fixed or "address" in record.done
-        if (is_copy_fixed and name != last.copy) or (is_address_fixed and address != last.address):
+        changes_fixed_copy = is_copy_fixed and name != last.copy
+        changes_fixed_address = is_address_fixed and address != last.address
+        if changes_fixed_copy or changes_fixed_address:
             raise errors.Failed(
                 f"the takeover from {last.copy} at {last.address} can no longer be changed",
                 remedy="finish it without --from and --address",
             )
     names = complete_copies(machine)
-    name = name or "".join(names[-1:])
+    if names and not name:
+        name = names[-1]
     if name not in names:
         raise errors.Failed(
             f"this spare has no complete copy {errors.printable(name)}".strip(),
@@ -140,7 +143,8 @@ def take_over(machine: Machine, choice: Choice, ignored: Sequence[str]) -> None:
         with copies.locked(machine):
             copies.finish_for_good(machine)
             # The restore of a test runs on without its caller. That of an earlier call may too.
-            if not machine.files.exists(receiving.SERVING):
+            is_first_call = not machine.files.exists(receiving.SERVING)
+            if is_first_call:
                 units.stop(node, [unit.UNIT])
             machine.files.write_atomic(receiving.SERVING, choice.copy.encode())
         # With another list of names, the restore would begin again.
@@ -151,12 +155,15 @@ def take_over(machine: Machine, choice: Choice, ignored: Sequence[str]) -> None:
 def dns_changes(machine: Machine, lost: list[str], address: str) -> Iterator[tuple[str, str]]:
     """Yield the type of each DNS record that must change, and the change."""
     mta = senders.read_mta(machine)
-    name = "".join(mta.domains[:1]) or _name_of_mta(machine)
-    domains = [domain for domain in postfix.local_domains(machine) if "." in domain]
-    domains = [domain for domain in domains if not domain.startswith("localhost.")]
-    domain_list = errors.join_names(
-        [domain for domain in domains if domain != name] or ["each domain"]
-    )
+    name = mta.domains[0] if mta.domains else ""
+    if not name:
+        name = _name_of_mta(machine)
+    domains = []
+    for domain in postfix.local_domains(machine):
+        is_public = "." in domain and not domain.startswith("localhost.")
+        if is_public and domain != name:
+            domains.append(domain)
+    domain_list = errors.join_names(domains or ["each domain"])
     if old := errors.join_names([ip for ip in lost if ":" not in ip]):
         names = f"{name}, and each other name that has {old}," if name else f"Each name at {old}"
         yield "A", f"{names} gets {address}."

@@ -80,7 +80,10 @@ class Snapshot:
                 continue  # the later passes find a directory that was renamed
             except OSError:
                 has_settled = False
-            (self.taken if has_settled else self.unsettled).append(path)
+            if has_settled:
+                self.taken.append(path)
+            else:
+                self.unsettled.append(path)
 
     def _take(self, path: str) -> bool:
         deadline = self._clock.monotonic() + PATIENCE
@@ -96,8 +99,8 @@ class Snapshot:
                 size = sum(status.st_size for status in wanted.values())
                 if size > min(MAX_SIZE, self.room):
                     break
-                # A program can set the mtime to the future.
-                if all(min(s.st_mtime, s.st_ctime) < quiet_since for s in wanted.values()):
+                is_quiet = all(_last_change(status) < quiet_since for status in wanted.values())
+                if is_quiet:
                     _update(source, self._target + path, copied, wanted)
                     if _has_held_still(before, self._list(source, path)):
                         self.room -= size
@@ -110,9 +113,12 @@ class Snapshot:
         """Return the files of a directory, without the changed ones that may be an mbox."""
         files = _list_files(source)
         for name, status in list(files.items()):
-            if status.st_ctime > self._since and not name.endswith(SIDE_FILES):
-                if status.st_size == 0 or is_mbox(source, f"{path}/{name}"):
-                    del files[name]
+            has_changed = status.st_ctime > self._since
+            if not has_changed or name.endswith(SIDE_FILES):
+                continue
+            may_be_mbox = status.st_size == 0 or is_mbox(source, f"{path}/{name}")
+            if may_be_mbox:
+                del files[name]
         return files
 
     def _wanted(self, files: _Files) -> _Files:
@@ -164,6 +170,11 @@ def _list_files(directory: str) -> _Files:
     return files
 
 
+def _last_change(status: os.stat_result) -> float:
+    """A program can set the mtime to the future."""
+    return min(status.st_mtime, status.st_ctime)
+
+
 def _version(status: os.stat_result | None) -> tuple[int, ...]:
     return (status.st_ino, status.st_size, status.st_mtime_ns) if status else ()
 
@@ -171,7 +182,8 @@ def _version(status: os.stat_result | None) -> tuple[int, ...]:
 def _has_held_still(before: _Files, after: _Files) -> bool:
     """Return True if no file was changed or replaced. Messages may have come and gone."""
     for name in {*before, *after}:
-        is_compared = (name in before and name in after) or name.endswith(SIDE_FILES)
+        is_in_both = name in before and name in after
+        is_compared = is_in_both or name.endswith(SIDE_FILES)
         if is_compared and _version(before.get(name)) != _version(after.get(name)):
             return False
     return True
@@ -179,7 +191,11 @@ def _has_held_still(before: _Files, after: _Files) -> bool:
 
 def _update(source: str, target: str, copied: _Files, wanted: _Files) -> None:
     """Make the copies in `target`, which `copied` lists, those of the wanted files."""
-    outdated = [name for name in copied if _version(copied[name]) != _version(wanted.get(name))]
+    outdated = []
+    for name, status in copied.items():
+        is_current = _version(status) == _version(wanted.get(name))
+        if not is_current:
+            outdated.append(name)
     _delete(target, outdated)
     for name in outdated:
         del copied[name]

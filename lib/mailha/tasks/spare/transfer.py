@@ -91,45 +91,67 @@ class SpareCopy(saving.Backup):
         # No restore uses what another one has set aside, and it is as large as the site.
         self._paths = []
         for path in plan.described.paths:
-            if path != layout.DIRECTORY and not os.path.basename(path).startswith(
-                layout.OF_RESTORE
-            ):
+            is_of_restore = os.path.basename(path).startswith(layout.OF_RESTORE)
+            if path != layout.DIRECTORY and not is_of_restore:
                 self._paths.append(path)
         plan.described.paths = [*self._paths, layout.DIRECTORY]
         self._changed: set[str] = set()
         self._database_rules: list[str] = []
 
     def transfer(self) -> Description:
-        """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt."""
+        """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt.
+
+        The numbers are those at the top of this module.
+        """
         facts = self._description
         with self.running():
             since = self._now()
-            before = description.take_sample(self._machine, facts)
-            waiting = self._data_directories()
-            self._database_rules = changes.without_contents(waiting.values())
+            first_sample = description.take_sample(self._machine, facts)
+
+            # 1. Send everything but the databases. Only this pass deletes messages in the mirror.
+            data_directories = self._data_directories()
+            self._database_rules = changes.without_contents(data_directories.values())
             self._rsync(["--relative", "--delete", "--", *self._paths], self._database_rules)
             self._describe_machine()
+
+            # 2. Send what has changed, before and after the dumps.
             if self._plan.databases:
                 since = self._send_changes(since)
                 self.dump_databases(only_needed_must_succeed=True)
-                facts.omitted = self._find_omitted(waiting)
-                self._database_rules = changes.hiding(facts.omitted_paths)
-                self._send_below(set(waiting.values()), "--delete", [])
+                self._send_data_directories(data_directories)
             since = self._send_changes(since)
-            if directories := self._search(since).directories:
-                unsettled = self._send_snapshot(directories, since)
-                facts.unsettled = sorted({*unsettled, *self._add_files(since)})
+
+            busy_directories = self._search(since).directories
+            if busy_directories:
+                # 3. Send their files from one moment. 4. Add the files that have moved.
+                without_snapshot = self._send_snapshot(busy_directories, since)
+                with_moving_files = self._add_files(since)
+                facts.unsettled = sorted({*without_snapshot, *with_moving_files})
+
+            # The description goes last, with the dumps. It makes the mirror a complete copy.
             facts.changed = sorted(self._changed)
-            # The spare may lack a directory that has come or gone meanwhile.
-            after = description.take_sample(self._machine, facts)
-            for path, owner in after.items():
-                if before.get(path) == owner and not is_within(path, facts.omitted_paths):
-                    facts.sample[path] = owner
+            self._add_sample(first_sample)
             description.write(self._machine, facts, DUMPS)
             self._rsync(["--delete", "--", f"{DUMPS}/"], target=layout.DIRECTORY)
         for path in facts.unsettled:
             self._say(f"warning: {errors.printable(path)} kept changing during the copy")
         return facts
+
+    def _send_data_directories(self, directories: dict[str, str]) -> None:
+        """Send the databases' directories. The mirror loses the files that a dump replaces."""
+        facts = self._description
+        facts.omitted = self._find_omitted(directories)
+        self._database_rules = changes.hiding(facts.omitted_paths)
+        self._send_below(set(directories.values()), "--delete", [])
+
+    def _add_sample(self, first_sample: dict[str, list[int]]) -> None:
+        """Describe only directories that the spare has. It may lack one that has come or gone."""
+        facts = self._description
+        last_sample = description.take_sample(self._machine, facts)
+        for path, owner in last_sample.items():
+            is_unchanged = first_sample.get(path) == owner
+            if is_unchanged and not is_within(path, facts.omitted_paths):
+                facts.sample[path] = owner
 
     def _data_directories(self) -> dict[str, str]:
         points = self._description.points
@@ -140,23 +162,26 @@ class SpareCopy(saving.Backup):
         machine = self._machine
         facts = self._description
         cached_facts = documents.read(machine, MACHINE_FACTS, Description)
-        if cached_facts and 0 <= facts.time - cached_facts.time < MAX_FACTS_AGE:
-            search = [
-                "find",
-                *_FACTS_SOURCES,
-                "-newerct",
-                f"@{cached_facts.time - _TIMESTAMP_STEP:.3f}",
-            ]
-            if not changes.output_of(self.capture([*search, "-print", "-quit"], ENVIRONMENT)):
-                for name in description.OF_MACHINE:
-                    setattr(facts, name, getattr(cached_facts, name))
-                return
+        if cached_facts and self._is_current(cached_facts):
+            for name in description.OF_MACHINE:
+                setattr(facts, name, getattr(cached_facts, name))
+            return
         gaps: list[str] = []
         description.add_machine(machine, self._view, self._plan.site, facts, gaps.append)
         for gap in gaps:
             self._say(f"warning: {gap}")
         if not gaps:
             documents.write(machine, MACHINE_FACTS, facts)
+
+    def _is_current(self, cached_facts: Description) -> bool:
+        """Return True if the facts are recent, and none of their sources has changed since."""
+        age = self._description.time - cached_facts.time
+        if not 0 <= age < MAX_FACTS_AGE:
+            return False
+        since = cached_facts.time - _TIMESTAMP_STEP
+        search = ["find", *_FACTS_SOURCES, "-newerct", f"@{since:.3f}", "-print", "-quit"]
+        first_change = changes.output_of(self.capture(search, ENVIRONMENT))
+        return not first_change
 
     def _now(self) -> float:
         """Return a time that is before the ctime of each later change."""
@@ -186,7 +211,9 @@ class SpareCopy(saving.Backup):
         if snapshot.taken or mboxes.taken:
             # A torn file on the spare can have the size and the time of the whole one.
             options = ["--ignore-times", "--omit-dir-times", "--", f"{target}/"]
-            if snapshot.taken:
+            # Without a directory, the rules would let rsync delete the side files everywhere.
+            has_whole_directories = bool(snapshot.taken)
+            if has_whole_directories:
                 options.insert(0, "--delete")
             self._rsync(options, changes.deleting_side_files(snapshot.taken))
         shutil.rmtree(target)
@@ -204,12 +231,13 @@ class SpareCopy(saving.Backup):
         for number in range(MAX_ADDING_PASSES):
             start_time = self._now()
             found = self._search(since)
-            moving = found.moved(moving) if number else found.places
+            is_first_pass = number == 0
+            moving = found.places if is_first_pass else found.moved(moving)
             rules = [*changes.without_indexes(), changes.ANY_FILE]
             new_directories = self._send_below(found.paths, "--ignore-existing", rules)
             self._send_below(new_directories, "--ignore-existing", [])
             # The first search, too, can miss a file that is moving. So a second pass always runs.
-            if number and not moving:
+            if not is_first_pass and not moving:
                 break
             since = start_time
         return {os.path.dirname(min(paths)) for paths in moving.values()}
