@@ -37,7 +37,7 @@ def backup(directory, ignored=()):
         identity=directory,
         ignored=ignored,
         title="the backup",
-        is_described=True,
+        warnings=[],
         facts=SimpleNamespace(failed_dumps={}, omitted={}),
         is_readable_by_all=False,
         make_private=lambda: here().write(CLOSED, directory),

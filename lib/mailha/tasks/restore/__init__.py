@@ -2,6 +2,7 @@
 """The task `mailha restore`.
 
 extracted       the backup, and the checks that it is whole
+older_backups   complete a backup that lacks its description, or a part of it
 record          the plan of a restore, and how far it has come
 directories     the restore's own directories on each disk
 places          exchange the contents of the data directories

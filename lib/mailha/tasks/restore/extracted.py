@@ -10,34 +10,30 @@ import re
 import stat
 import time
 from pathlib import Path
-from dataclasses import asdict
 from typing import Any, Collection, Iterator
 
-from mailha.check.needs import sudo
 from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node import parents
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.products.catalog import PRODUCTS, mail_servers
-from mailha.products.dumps import kind_of, origin_file, raw_files, sqlite
+from mailha.products.catalog import PRODUCTS
+from mailha.products.dumps import kind_of, sqlite
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.ownership import MARK
 from mailha.products.product import Product
 from mailha.services import contents, release
 from mailha.services.data import MARKER
-from mailha.site.addresses import closed_ports
 from mailha.site.backup import layout
 from mailha.site.docker import engine
-from mailha.site.inventory.places import is_within, matches, read_text, topmost
+from mailha.site.inventory.places import is_within, matches, read_text
 from mailha.site.records import spare
-from mailha.steps import sudo_rules
 from mailha.steps import skeleton
 from mailha.steps.state import MOVED
 from mailha.steps.users import AccountFiles
 from mailha.sync import generation
 from mailha.tasks import description
-from mailha.tasks.description import Description, OmittedFiles
+from mailha.tasks.restore import older_backups
 
 AGAIN = "extract the whole backup again as root, into a new directory"
 
@@ -58,7 +54,8 @@ class ExtractedBackup:
     ignored: the values of --ignore.
     files: the backup as a machine, for reading.
     identity: distinguishes it from other backups.
-    is_described: False for a backup of 1.0 or 1.1, whose description is derived from its files.
+    facts: its description, which older_backups has completed.
+    warnings: what each restore of it must say.
     """
 
     def __init__(self, directory: str, ignored: Collection[str] = ()) -> None:
@@ -83,46 +80,17 @@ class ExtractedBackup:
                 f"{directory} is not a whole backup of mailha: it lacks {description.CIB[1:]}",
                 remedy=f"name the directory that has the backup's etc and var, or {AGAIN}",
             )
-        self.is_described = self.files.files.exists(description.FILE)
         for name in self.files.files.names(layout.DIRECTORY):
             _require_only_root_writes(f"{self.directory}{layout.DIRECTORY}/{name}")
-        main_file = description.FILE if self.is_described else description.CIB
-        self.identity = description.digest(self.directory + main_file)
+        self.identity = description.digest(self.directory + older_backups.main_file(self.files))
         self.cib = cib.parse(self.files.files.read(description.CIB, description.MAX_SIZE))
         self.site = layout.read_site_list(self.files)
         if self.files.files.exists(description.SITE):
             text = self.files.files.read(description.SITE, contents.MAX_FILE_SIZE)
             self.site = contents.parse(os.fsdecode(text))
-        self.facts = description.read(self.files) if self.is_described else self._derive()
-
-    def _derive(self) -> Description:
-        resources = layout.resources(self.cib, mail_servers(self.cib)[-1].identifier)
-        points = {**self.site.mounts, **layout.disk_points(self.files, resources.disks)}
-        paths = [*layout.data(self.files, points), "/etc"]
-        made = os.stat(self.directory + description.CIB).st_mtime
-        names = [unit.name for unit in self.site.units if unit.daemon]
-        names += self.files.files.names(layout.DIRECTORY)
-        databases = filter(kind_of, (name.rpartition(".")[0] for name in names))
-        facts = Description("", made, paths, points, dumps=dict.fromkeys(databases, ""))
-        for name in facts.dumps:
-            self._derive_omitted(facts, name)
-        return facts
-
-    def _derive_omitted(self, facts: Description, name: str) -> None:
-        """Note a database whose files were left out. The archive then lacks its directory too."""
-        directory = Machine().files.text(origin_file(self.dump_file(name))).rstrip("\n")
-        if directory not in facts.paths:
-            return
-        entries = self.files.files.names(directory)
-        kept = [entry for entry in entries if entry in raw_files.KEPT]
-        if kept and set(entries).isdisjoint(raw_files.ALWAYS_REPLACED):
-            owned = os.lstat(f"{self.directory}{directory}/{kept[0]}")
-            mode = stat.S_IMODE(os.lstat(self.directory + directory).st_mode)
-            if "PG_VERSION" in kept:
-                mode = 0o700  # PostgreSQL refuses a directory that others can enter
-            facts.sample[directory] = [owned.st_uid, owned.st_gid, mode]
-            facts.paths = [path for path in facts.paths if path != directory]
-            facts.omitted[name] = OmittedFiles(directory, [], 0)
+        self.facts, self.warnings = older_backups.describe(
+            self.files, self.cib, self.site, self.dump_file
+        )
 
     @property
     def title(self) -> str:
@@ -132,18 +100,12 @@ class ExtractedBackup:
     @property
     def closed_ports(self) -> str:
         """The text of closed_ports.FILE for a machine without a firewall, or ""."""
-        if self.facts.closed:
-            return closed_ports.file_text(self.facts.closed)
-        return read_text(self.files, closed_ports.FILE)
+        return older_backups.closed_ports_text(self.files, self.facts)
 
     @property
     def sudo_rules(self) -> dict[str, Any]:
         """Description.sudo. --ignore FILE leaves out the accounts that this file names."""
-        rules = sudo_rules.from_backup(self.facts.sudo or {})
-        if self.facts.sudo is None:
-            for name, account in sudo.named_accounts(self.files, self.site).items():
-                account.error = "the backup does not record what sudo allowed"
-                rules[name] = asdict(account)
+        rules = older_backups.sudo_accounts(self.files, self.facts, self.site)
         for name, members in list(rules.items()):
             is_ignored = any(is_within(path, self.ignored) for path in members["files"])
             if is_ignored or name in self.ignored or not members["is_of_site"]:
@@ -168,13 +130,17 @@ class ExtractedBackup:
                 remedy="move or mount it below a directory that only root can enter",
             ) from None
 
+    def container_queues(self) -> list[str]:
+        """Return the queue directories of the containers."""
+        return older_backups.container_queues(self.files, self.facts, self.site)
+
+    def repositories(self, manager: str) -> dict[str, Any]:
+        """Return the files that name the repositories of a package manager."""
+        return older_backups.repository_files(self.files, self.facts, manager)
+
     def closed_parents(self) -> list[Any]:
-        """Return Description.parents. For a backup of 1.2, only the extracted files can tell."""
-        # Where the backup lacks a parent, the umask has decided. That may have closed all of them.
-        if self.facts.parents or parents.is_closed(f"{self.directory}/var"):
-            return self.facts.parents
-        paths = topmost({*self.facts.points, *self.facts.paths} - {layout.DIRECTORY})
-        return skeleton.closed_parents(self.files, paths, shared=True)
+        """Return the closed directories above the backup's paths, as Description.parents."""
+        return older_backups.closed_parents(self.files, self.facts)
 
     def close_parents(self, machine: Machine) -> None:
         """Give a machine the closed directories above the backup's paths."""

@@ -122,7 +122,7 @@ def release_jobs(machine: Machine) -> None:
 
 
 def _packaged_units(machine: Machine, backup: ExtractedBackup) -> set[str]:
-    """Return the units of the site's packages here. A backup of 1.4 does not list them."""
+    """Return the units of the site's packages here. A description need not list them."""
     packages = backup.facts.software.get("packages", {})
     installed = site_units.installed(machine, PackageDatabase(machine))
     sources = {name: package.source for name, package in installed.items() if package}

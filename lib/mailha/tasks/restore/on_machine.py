@@ -32,6 +32,7 @@ from mailha.tasks.restore import (
     address,
     databases,
     isolation,
+    older_backups,
     places,
     queues,
     record,
@@ -93,14 +94,7 @@ class MachineRestore(Restore):
                 f"warning: the pair has run {errors.join_names(new)} only since its last 'mailha "
                 "setup'. Such a unit starts only with --pair-is-gone, and may lack its data"
             )
-        if not backup.facts.software:
-            yield (
-                "warning: the backup does not list all packages, and lacks the log paths and the "
-                "firewalls. Plugins such as dovecot-lmtpd or postfix-mysql may be missing. Install "
-                "them, and test the isolated site, before you use --pair-is-gone"
-            )
-        elif absent := sorted(set(backup.site.nodes).difference(backup.facts.firewalls)):
-            yield f"warning: the backup lacks the firewall of {errors.join_names(absent)}"
+        yield from older_backups.warnings_for_fresh_machine(backup.facts, backup.site)
 
     def require_fresh(self) -> None:
         """Raise errors.Failed if this machine has a mail server of its own."""

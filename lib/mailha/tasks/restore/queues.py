@@ -62,15 +62,7 @@ def find(machine: Machine, cib: Cib, of_containers: Collection[str]) -> list[str
 
 def in_backup(backup: ExtractedBackup) -> list[str]:
     """Return the backup's queue directories."""
-    of_containers = list(backup.facts.queues)
-    if engine.is_mail_server(backup.site) and not of_containers:
-        for point in backup.site.mounts:
-            for path, names, _ in os.walk(backup.directory + point):
-                parts = {*_SCHEDULED, HELD, MAILDROP}.intersection(names)
-                if parts.issuperset(_SCHEDULED):
-                    top = path.removeprefix(backup.directory)
-                    of_containers += [f"{top}/{name}" for name in parts]
-    return find(backup.files, backup.cib, of_containers)
+    return find(backup.files, backup.cib, backup.container_queues())
 
 
 def files(queue: str) -> Iterator[tuple[str, int, str]]:

@@ -10,16 +10,16 @@ from __future__ import annotations
 
 import contextlib
 import re
-from typing import Any, Iterator
+from typing import Iterator
 
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.site.docker import engine
 from mailha.site.inventory.packages import MACHINE, SITE, is_docker
-from mailha.site.inventory.places import read_text
-from mailha.steps import apt, packages, repositories, rpm, rpm_repositories
+from mailha.steps import apt, packages, rpm
 from mailha.steps.packages import NodeSoftware
+from mailha.tasks.restore import older_backups
 from mailha.tasks.restore.extracted import ExtractedBackup
 from mailha.tasks.restore.record import RestoreRecord
 
@@ -27,7 +27,7 @@ from mailha.tasks.restore.record import RestoreRecord
 def plan(machine: Machine, backup: ExtractedBackup, record: RestoreRecord) -> Iterator[str]:
     """Put the requests into the record, and yield what they do. Raises errors.Failed."""
     present = NodeSoftware(**packages.list_software(machine, []))
-    needed = {name.partition(":")[0] for name in backup.facts.needed or backup.site.packages}
+    needed = {name.partition(":")[0] for name in backup.facts.needed}
     _require_same_system(machine, backup, present)
     requests = _requests(backup, present, needed)
     requests["iputils-ping" if present.manager == "apt" else "iputils"] = ""
@@ -36,7 +36,7 @@ def plan(machine: Machine, backup: ExtractedBackup, record: RestoreRecord) -> It
     if backup.sudo_rules and packages.SUDO not in present.packages:
         requests[packages.SUDO] = ""
     record.packages = {name: requests[name] for name in requests if name not in backup.ignored}
-    files = _repositories(backup, present.manager)
+    files = backup.repositories(present.manager)
     if present.manager != "apt":
         rpm.simulate(machine, record.packages, files)
         yield f"{len(record.packages)} packages will be installed, with their dependencies."
@@ -75,24 +75,12 @@ def plan(machine: Machine, backup: ExtractedBackup, record: RestoreRecord) -> It
 
 
 def _require_same_system(machine: Machine, backup: ExtractedBackup, present: NodeSoftware) -> None:
-    old = backup.facts.software.get("system", "")
-    new = present.system
-    if not old:
-        old = _release_in_etc(backup.files)
-        new = _release_in_etc(machine)
+    old, new = older_backups.comparable_systems(backup.files, backup.facts, machine, present.system)
     if old != new:
         raise errors.Failed(
             f"the backup is of {old}, but this machine runs {new}",
             remedy="install the same release of the distribution; upgrade after the restore",
         )
-
-
-def _release_in_etc(machine: Machine) -> str:
-    """Return the distribution's release without /etc/os-release, which is a link out of /etc."""
-    for path, name in (("/etc/debian_version", "Debian "), ("/etc/redhat-release", "")):
-        if text := read_text(machine, path):
-            return name + re.split(r"[.\n]", text)[0]
-    return "another distribution"
 
 
 def _requests(backup: ExtractedBackup, present: NodeSoftware, needed: set[str]) -> dict[str, str]:
@@ -139,17 +127,11 @@ def _is_same_source(offer: str, backup_version: str) -> bool:
     return offer == backup_version
 
 
-def _repositories(backup: ExtractedBackup, manager: str) -> dict[str, Any]:
-    if manager == "apt":
-        return backup.facts.repositories or repositories.read_apt(backup.files)
-    return backup.facts.repositories or rpm_repositories.read(backup.files)
-
-
 def install(machine: Machine, backup: ExtractedBackup, record: RestoreRecord) -> str:
     """Install the planned packages without starting the site. Return a remark."""
     present = NodeSoftware(**packages.list_software(machine, []))
     requests = record.packages
-    files = _repositories(backup, present.manager)
+    files = backup.repositories(present.manager)
     if present.manager != "apt":
         rpm.install(machine, requests, files)
         return ""
