@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The task `mailha restore`.
 
+Begin with command.run(), which shows a restore from the plan to the result. The steps that it
+starts are listed in order by PairRestore.steps() and MachineRestore.steps().
+
 extracted       the backup, and the checks that it is whole
 older_backups   complete a backup that lacks its description, or a part of it
 record          the plan of a restore, and how far it has come

@@ -33,7 +33,9 @@ def choose(machine: Machine, backup: ExtractedBackup, new: str) -> list[str]:
 
 def with_addresses(site: Contents, chosen: list[str]) -> Contents:
     """Return the site list with a result of choose()."""
-    main, *others = (cidr.partition("/")[0] for cidr in chosen)
+    ips = [cidr.partition("/")[0] for cidr in chosen]
+    main = ips[0]
+    others = ips[1:]
     more = [ip for ip in site.more_addresses if ip in others]
     ip6 = site.address6 if site.address6 in others else ""
     return site._replace(address=main, address6=ip6, more_addresses=more)
@@ -43,7 +45,8 @@ def require_unused(machine: Machine, site: Contents) -> None:
     """Raise errors.Failed if an address of the pair answers. add() also asks by ARP."""
     node = local(machine)
     lost = lost_addresses.listed(machine)
-    for ip in sorted(set(site.floating) - (machine.sockets.local_addresses() - lost)):
+    own = machine.sockets.local_addresses() - lost
+    for ip in sorted(set(site.floating) - own):
         if not node.has_program("ping"):
             raise errors.Failed(
                 f"cannot test whether another machine has {ip}: ping is missing",
@@ -60,7 +63,7 @@ def add(machine: Machine, backup: ExtractedBackup, new: str) -> str:
     chosen = choose(machine, backup, new)
     ips = [cidr.partition("/")[0] for cidr in chosen]
     site = with_addresses(backup.site, chosen)
-    if node.exists(SCRIPT):  # from an interrupted run
+    if node.exists(SCRIPT):  # from an interrupted run, which may not have added any address
         node.attempt([SCRIPT, "stop"])
     script = address_unit.SCRIPT_TEXT
     for ip, cidr in zip(ips, chosen):
@@ -80,13 +83,15 @@ def add(machine: Machine, backup: ExtractedBackup, new: str) -> str:
         script += address_unit.command_line("start", ["nft", table])
     if engine.is_mail_server(site):
         commands = docker.source_commands(machine, site.to_json())
-        script += "".join(map(address_unit.command_line, ("start", "stop"), commands))
+        for action, command in zip(("start", "stop"), commands):
+            script += address_unit.command_line(action, command)
     node.write(SCRIPT, f"{script}exit $status\n", 0o755)
     services = " ".join(unit.name for unit in site.units if unit.daemon)
     node.write(address_unit.UNIT_FILE, address_unit.UNIT_TEXT.format(services=services))
     for verb in ("enable", "restart"):
         node.run(["systemctl", verb, "--quiet", address_unit.UNIT], timeout=TIMEOUT)
-    return _replace(machine, site, [ip for ip in backup.site.floating if ip not in ips])
+    lost = [ip for ip in backup.site.floating if ip not in ips]
+    return _replace(machine, site, lost)
 
 
 def keep_lost(machine: Machine, backup: ExtractedBackup, new: str) -> None:

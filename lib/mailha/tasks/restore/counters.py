@@ -12,7 +12,7 @@ import errno
 import functools
 import math
 import os
-from typing import Iterator, Sequence
+from typing import Iterable, Iterator, Sequence
 
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
@@ -61,7 +61,8 @@ def plan(restore: Restore, backup: ExtractedBackup) -> Iterator[str]:
         trees = [_tree(place, backup.directory + place.saved) for place in restore.record.places]
         for tree in trees:
             names = {file.name for file in tree.read_all(problems)}
-            has_folders = has_folders or any(FILES[name].is_of_folder for name in names)
+            if any(FILES[name].is_of_folder for name in names):
+                has_folders = True
         if not has_folders and not in_database and any(tree.has_other_uids() for tree in trees):
             problems.append(NO_FOLDERS)
     yield from require_consent(problems, backup.ignored)
@@ -93,8 +94,11 @@ def steps(restore: Restore, backup: ExtractedBackup) -> list[Step]:
 
 def directories_in(backup: ExtractedBackup) -> Iterator[str]:
     """Yield the usual path of each directory in the backup that has a file with counters."""
-    for path in filter(backup.has, backup.facts.points):
-        for folder, _ in _tree(DataPlace(path, path, "", ""), backup.directory + path).find([]):
+    for path in backup.facts.points:
+        if not backup.has(path):
+            continue
+        tree = _tree(DataPlace(path, path, "", ""), backup.directory + path)
+        for folder, _ in tree.find([]):
             yield path + folder
 
 
@@ -134,13 +138,15 @@ def _raise_copies(restore: Restore, backup: ExtractedBackup) -> str:
             directories.opened(place.disk, place.inside) as live,
         ):
             copy = f"{work}/{number}"
-            files = restore.counter_files[place.path] = []
+            files: list[FoundFile] = []
+            restore.counter_files[place.path] = files
             for file in _tree(place, copy).read_all(problems):
                 files.append(file)
                 settled = restore.machine.clock.wall() - _TIMESTAMP_STEP
                 state = _state(live, file)
                 present = read(live, file.folder, file.name)
-                if not raise_file(copy, file, counters.continued(file.saved, present, age)):
+                wanted = counters.continued(file.saved, present, age)
+                if not raise_file(copy, file, wanted):
                     refused.add(place.path + file.folder)
                 elif state and state[0] / 1e9 < settled:
                     file.compared = state
@@ -161,15 +167,19 @@ def _raise_folders(restore: Restore, backup: ExtractedBackup) -> str:
             directories.opened(place.disk, place.inside) as top,
             directories.opened(place.disk, aside) as previous,
         ):
-            files = restore.counter_files.get(place.path)
-            for file in _tree(place, top).read_all(problems) if files is None else files:
+            files: Iterable[FoundFile] | None = restore.counter_files.get(place.path)
+            if files is None:
+                files = _tree(place, top).read_all(problems)
+            for file in files:
                 is_unchanged = file.compared and file.compared == _state(previous, file)
-                if is_unchanged or is_within(place.path + file.folder, place.spared):
+                is_spared = is_within(place.path + file.folder, place.spared)
+                if is_unchanged or is_spared:
                     continue
                 present = None
                 if restore.replaces_live_data and clock.wall() < deadline:
                     present = read(previous, file.folder, file.name)
-                wanted = counters.continued(file.saved if present else file.raised, present, age)
+                base = file.saved if present else file.raised
+                wanted = counters.continued(base, present, age)
                 if not raise_file(top, file, wanted):
                     refused.add(place.path + file.folder)
     return "\n".join(require_consent([*problems, *skipped(refused)], backup.ignored))
@@ -221,14 +231,16 @@ def _raise_database(
             in_database.raise_all(restore.machine, functools.partial(run, name), seen, age)
         except errors.Failed as error:
             problem = f"cannot raise {in_database.product}'s counters {error.reason}"
-            # The database may be in another one of these servers.
-            if name not in backup.ignored and in_database.missing_text not in error.reason:
+            may_be_in_other_server = in_database.missing_text in error.reason
+            if name not in backup.ignored and not may_be_in_other_server:
                 raise errors.Failed(
                     f"{problem}; {in_database.harm}" if in_database.harm else problem,
                     remedy=f"fix that; or restore with --ignore {name}, and follow {MANUAL}",
                 ) from None
             problems.append(problem)
-    if len(problems) < len(names):
+    has_raised_one = len(problems) < len(names)
+    if has_raised_one:
         return ""
     is_accepted = not set(names).isdisjoint(backup.ignored)
-    return "\n".join(require_consent(problems[:1], [NAME] if is_accepted else backup.ignored))
+    ignored = [NAME] if is_accepted else backup.ignored
+    return "\n".join(require_consent(problems[:1], ignored))

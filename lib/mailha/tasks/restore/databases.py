@@ -54,25 +54,31 @@ def load_sqlite(
         for member in archive:
             path = f"/{member.name}"
             content = archive.extractfile(member)
-            if not content or not path.startswith(f"{top}/") or not is_restored(path):
+            if not content:
+                continue
+            has_come_from_backup = path.startswith(f"{top}/") and is_restored(path)
+            if not has_come_from_backup:
                 continue
             try:
                 with safe_paths.parent(copy, path.removeprefix(top)) as (directory, name):
                     _overwrite_database(directory, name, content)
             except OSError as error:
                 # The database was deleted or moved during the backup, or excluded from it.
-                if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+                is_absent = error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+                if not is_absent:
                     problem = f"cannot restore {errors.printable(path)}: {error.strerror}"
                     raise errors.Failed(problem) from None
 
 
 def _overwrite_database(directory: int, name: str, content: IO[bytes]) -> None:
     """The file keeps its owner, its mode and its ACL."""
-    if not stat.S_ISREG(os.lstat(name, dir_fd=directory).st_mode):
+    is_regular_file = stat.S_ISREG(os.lstat(name, dir_fd=directory).st_mode)
+    if not is_regular_file:
         return
     flags = os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW | os.O_NONBLOCK
     with open(os.open(name, flags, dir_fd=directory), "wb") as file:
         shutil.copyfileobj(content, file, 1 << 20)
+    # SQLite would apply the journal of the torn file to the intact one.
     side_files = {name + ending for ending in sqlite.SIDE_FILES}
     for side_file in side_files.intersection(os.listdir(directory)):
         with contextlib.suppress(IsADirectoryError):
@@ -86,7 +92,10 @@ def as_owner(restore: Restore, backup: ExtractedBackup, name: str, action: str) 
     """
 
     def require_restored(directory: str) -> None:
-        if not any(_is_restored(place, directory) for place in restore.record.places):
+        has_come_from_backup = any(
+            _is_restored(place, directory) for place in restore.record.places
+        )
+        if not has_come_from_backup:
             raise CommandFailed(f"because {directory} has not come from the backup")
 
     dump = backup.dump_file(name)
@@ -98,6 +107,7 @@ def _is_restored(place: DataPlace, directory: str) -> bool:
     for path in place.spared:
         is_own = os.path.basename(path).startswith(OF_DISK)
         holds_foreign_path = is_within(path, [directory]) and not is_own
-        if holds_foreign_path or is_within(directory, [path]):
+        is_spared = is_within(directory, [path])
+        if holds_foreign_path or is_spared:
             return False
     return is_within(directory, [place.path])

@@ -44,7 +44,8 @@ def opened(top: str, path: str = "") -> Iterator[str]:
 def own(disk: str, name: str, mode: int = 0o700) -> Iterator[str]:
     """Create a directory of root on a disk, and yield it as opened() does."""
     path = os.path.join(disk, name)
-    if os.path.dirname(name) and not os.path.lexists(os.path.dirname(path)):
+    is_in_lost_and_found = os.path.dirname(name) != ""
+    if is_in_lost_and_found and not os.path.lexists(os.path.dirname(path)):
         # XFS has no lost+found. MariaDB's dump fails if it neither ignores nor can read that.
         with safe_paths.parent(disk, LOST_AND_FOUND) as (top, _):
             safe_paths.clone(disk, top, LOST_AND_FOUND)
@@ -52,9 +53,11 @@ def own(disk: str, name: str, mode: int = 0o700) -> Iterator[str]:
         with contextlib.suppress(FileExistsError):
             os.mkdir(last, mode, dir_fd=parent)
         status = os.lstat(last, dir_fd=parent)
-    if status.st_uid != os.geteuid() or not stat.S_ISDIR(status.st_mode):
+    is_directory_of_root = status.st_uid == os.geteuid() and stat.S_ISDIR(status.st_mode)
+    if not is_directory_of_root:
         raise errors.Failed(f"{path} is not a directory of root", remedy="rename it")
     with opened(disk, f"/{name}") as directory:
-        if not os.path.samestat(status, os.stat(directory)):
+        is_same_directory = os.path.samestat(status, os.stat(directory))
+        if not is_same_directory:
             raise errors.Failed(f"a user has just replaced {path}", remedy="rename it")
         yield directory

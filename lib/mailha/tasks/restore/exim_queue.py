@@ -36,7 +36,8 @@ def messages(node: Node, *, frozen: bool) -> dict[str, list[str]]:
     listing = node.run([_program(node), "-bpru"], timeout=COPY_TIMEOUT)
     found = {}
     for identifier, rest, recipients in _MESSAGE.findall(listing):
-        if rest.endswith("*** frozen ***") == frozen:
+        is_frozen = rest.endswith("*** frozen ***")
+        if is_frozen == frozen:
             found[identifier] = [line.strip() for line in recipients.splitlines()]
     return found
 
@@ -61,10 +62,11 @@ def release(machine: Machine, identifiers: Collection[str]) -> str:
     @functools.cache
     def is_known(recipient: str) -> bool:
         routed = node.attempt([program, "-bt", "--", recipient])
-        if routed.code:
+        if routed.code != 0:
             return routed.code < _UNDELIVERABLE
         hosts = re.findall(r"(?m)^ +host \S+ +\[(.*?)\]", routed.stdout)
-        if hosts and not any(ip in own or ip.startswith(("127.", "::1")) for ip in hosts):
+        leads_here = any(ip in own or ip.startswith(("127.", "::1")) for ip in hosts)
+        if hosts and not leads_here:
             return True
         made_up = f"{NO_SUCH_USER}@{recipient.rpartition('@')[2]}"
         return node.attempt([program, "-bt", "--", made_up]).code == _UNDELIVERABLE

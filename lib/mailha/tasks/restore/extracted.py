@@ -182,14 +182,15 @@ class ExtractedBackup:
             sample = [path for path in self.facts.sample if is_within(path, [top])]
             missing = [path for path in sample if not os.path.lexists(self.directory + path)]
             # A few directories may have been deleted during the backup, or excluded from it.
-            if not os.path.lexists(self.directory + top) or len(missing) > len(sample) / 2:
+            lacks_most = len(missing) > len(sample) / 2
+            if not os.path.lexists(self.directory + top) or lacks_most:
                 lacking = errors.printable(min(missing, default=top))
                 self.refuse(top, f"the backup lacks {lacking}", AGAIN, "restore the rest")
             if missing:
                 yield f"warning: the backup lacks {errors.printable(errors.join_names(missing))}"
             for path in sorted(set(sample).difference(missing)):
                 status = os.lstat(self.directory + path)
-                (uid, gid, _) = self.facts.sample[path]
+                uid, gid, _ = self.facts.sample[path]
                 if (status.st_uid, status.st_gid) != (uid, gid):
                     problem = (
                         f"{self.directory}{errors.printable(path)} has uid:gid {status.st_uid}:"
@@ -211,7 +212,9 @@ class ExtractedBackup:
 
     def dumps_to_load(self) -> list[str]:
         """Refuse damaged dumps and live files. Return the databases that get their dumps."""
-        override = "use the database's files" + ("" if self.facts.is_stopped else " at your risk")
+        override = "use the database's files"
+        if not self.facts.is_stopped:
+            override += " at your risk"
         other = "use another backup"
         if engine.is_mail_server(self.site) and not self.facts.is_stopped:
             problem = "the containers may have been running during the backup, and have no dumps"
@@ -226,7 +229,7 @@ class ExtractedBackup:
             elif not os.path.exists(file):
                 if digest or not self.facts.is_stopped:
                     self.refuse(name, f"the backup has no dump of {name}", other, override)
-            elif description.digest(file) != digest if digest else not _is_complete(name, file):
+            elif not _is_intact(name, file, digest):
                 self.refuse(name, f"{file} is damaged", f"{AGAIN}, or {other}", override)
         if file := self.sqlite_copies:
             if not os.path.isfile(file) or description.digest(file) != self.facts.sqlite:
@@ -234,7 +237,12 @@ class ExtractedBackup:
                 self.refuse(sqlite.NAME, problem, f"{AGAIN}, or {other}", override)
         if self.facts.is_stopped:
             return []
-        return [name for name in dumps if name not in self.ignored or name in self.facts.omitted]
+        names = []
+        for name in dumps:
+            is_only_copy = name in self.facts.omitted
+            if is_only_copy or name not in self.ignored:
+                names.append(name)
+        return names
 
     def _require_only_copy(self, name: str, digest: str) -> None:
         """Check a dump without which there is no database. --ignore accepts a corrected one."""
@@ -324,11 +332,19 @@ def _require_only_root_writes(file: str) -> None:
     for path in (Path(file), *Path(file).parents):
         status = path.lstat()
         is_open = status.st_mode & 0o022 and not status.st_mode & stat.S_ISVTX
-        if is_open or status.st_uid not in (0, os.geteuid()):
+        is_of_root = status.st_uid in (0, os.geteuid())
+        if is_open or not is_of_root:
             raise errors.Failed(
                 f"other users than root can change {path}",
                 remedy=f"{AGAIN} such as /var/backups/restore",
             )
+
+
+def _is_intact(name: str, file: str, digest: str) -> bool:
+    """Check a dump by its digest, or by its ending if the digest is ""."""
+    if digest:
+        return description.digest(file) == digest
+    return _is_complete(name, file)
 
 
 def _is_complete(name: str, file: str) -> bool:

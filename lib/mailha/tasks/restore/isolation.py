@@ -51,7 +51,8 @@ def described_units(machine: Machine, backup: ExtractedBackup) -> set[str]:
     """Return the units that the backup gives to the site, whether or not they ran."""
     site = backup.site
     further = set(backup.facts.units) - _own_units(machine)
-    return {*site.guarded, *(unit.name for unit in site.units), *further}
+    site_unit_names = [unit.name for unit in site.units]
+    return {*site.guarded, *site_unit_names, *further}
 
 
 @functools.cache
@@ -77,7 +78,8 @@ def allow_local_use(machine: Machine, backup: ExtractedBackup) -> None:
     site = backup.site
     own = machine.sockets.local_addresses()
     lost = lost_addresses.keep(machine, [ip for ip in site.floating if ip not in own])
-    held = {*(unit.name for unit in site.of_part(JOBS)), *backup.facts.new_units}
+    jobs = [unit.name for unit in site.of_part(JOBS)]
+    held = {*jobs, *backup.facts.new_units}
     allowed = [*backup.facts.networks, *sorted(lost)]
     _write(
         machine, site, described_units(machine, backup), held, allowed, needs_addresses=bool(lost)
@@ -139,7 +141,10 @@ def _write(
     allowed: Sequence[str] = (),
     needs_addresses: bool = False,
 ) -> None:
-    for name in [*names, docker.EVERY_SCOPE] if engine.is_mail_server(site) else names:
+    unit_names = list(names)
+    if engine.is_mail_server(site):
+        unit_names.append(docker.EVERY_SCOPE)
+    for name in unit_names:
         text = "# Made by 'mailha restore', and removed by 'mailha restore --pair-is-gone'.\n"
         if name in held:
             text += "[Unit]\nConditionPathExists=!/\n"

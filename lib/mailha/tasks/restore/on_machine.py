@@ -11,7 +11,7 @@ import contextlib
 import functools
 import json
 import os
-from typing import Iterator
+from typing import Callable, Iterator, Mapping
 
 from mailha.common import errors
 from mailha.node import mounts
@@ -76,7 +76,7 @@ class MachineRestore(Restore):
             )
         self._choose_places(backup)
         remedy = "mount a larger disk there, or extract the backup to another disk"
-        if not (self.record.earlier and self.record.earlier.sources):
+        if not self.record.replaces_previous_copy:
             places.require_room(self.machine, self.record, backup.facts, remedy)
         directories = " ".join(place.path for place in self.record.places)
         yield f"This machine becomes the mail server. It gets from {backup.title}: {directories}"
@@ -86,12 +86,14 @@ class MachineRestore(Restore):
         yield from software.plan(self.machine, backup, self.record)
         for text in sudo_rules.describe(backup.sudo_rules):
             yield f"sudo, for the site's accounts: {text}"
-        left = {*backup.site.machine, *backup.facts.software.get("snaps", ())}
-        if left := left.union(*backup.site.local.values()):
-            yield f"These belonged to a machine, and are not restored: {' '.join(sorted(left))}"
-        if new := backup.facts.new_units:
+        left_out = {*backup.site.machine, *backup.facts.software.get("snaps", ())}
+        left_out.update(*backup.site.local.values())
+        if left_out:
+            yield f"These belonged to a machine, and are not restored: {' '.join(sorted(left_out))}"
+        if backup.facts.new_units:
+            new_units = errors.join_names(backup.facts.new_units)
             yield (
-                f"warning: the pair has run {errors.join_names(new)} only since its last 'mailha "
+                f"warning: the pair has run {new_units} only since its last 'mailha "
                 "setup'. Such a unit starts only with --pair-is-gone, and may lack its data"
             )
         yield from older_backups.warnings_for_fresh_machine(backup.facts, backup.site)
@@ -113,15 +115,13 @@ class MachineRestore(Restore):
             if is_within(path, points) and not is_within(path, backup.site.machine):
                 points.setdefault(path, "")
         spared = [*points, *points.values(), *shared, *backup.site.machine, backup.directory]
-        homes = users.read(self.node).users
-        keys = [f"{homes[name].home}/.ssh" for name in administrators(self.machine)]
-        spared += filter(os.path.exists, keys)
-        for path in ALWAYS_MOVING.intersection(points):  # the machine's own entries stay
-            brought = {f"{path}/{name}" for name in backup.files.files.names(path)}
-            if self.record.earlier:
-                brought = spare_site.add_entries(self.record.earlier, brought)
-            spared += {f"{path}/{name}" for name in self.machine.files.names(path)} - brought
-        for path in filter(backup.has, sorted({*filter(layout.has_data, points), *shared})):
+        spared += self._key_directories()
+        for path in ALWAYS_MOVING.intersection(points):
+            spared += self._own_entries(backup, path)
+        data_points = [point for point in points if layout.has_data(point)]
+        for path in sorted({*data_points, *shared}):
+            if not backup.has(path):
+                continue
             target = DEFAULT_QUEUE if path in shared else path
             source = os.path.realpath(target)
             copy = backup.directory + path
@@ -129,63 +129,77 @@ class MachineRestore(Restore):
             place.saved = path
             self.record.places.append(place)
 
+    def _key_directories(self) -> list[str]:
+        """Return the administrators' .ssh, without which they could no longer log in."""
+        local_users = users.read(self.node).users
+        paths = [f"{local_users[name].home}/.ssh" for name in administrators(self.machine)]
+        return [path for path in paths if os.path.exists(path)]
+
+    def _own_entries(self, backup: ExtractedBackup, directory: str) -> set[str]:
+        """Return the entries of a directory such as /home that have not come from the pair."""
+        of_pair = {f"{directory}/{name}" for name in backup.files.files.names(directory)}
+        if self.record.earlier:
+            of_pair = spare_site.add_entries(self.record.earlier, of_pair)
+        entries = {f"{directory}/{name}" for name in self.machine.files.names(directory)}
+        return entries - of_pair
+
     def require_safe(self, backup: ExtractedBackup) -> None:
         """Raise errors.Failed unless this run can leave a living pair alone."""
         if not self.record.is_opening:
             isolation.require_possible(self.node)
         elif not self.node.exists(RESTORED):
             address.choose(self.machine, backup, self.record.address)
-            if not self.record.earlier:  # in a spare's network, another machine may have it
+            if not self.record.is_on_spare:  # in a spare's network, another machine may have it
                 address.require_unused(self.machine, backup.site)
 
     def steps(self, backup: ExtractedBackup) -> list[Step]:
-        """Return the steps. Accounts precede packages, which would take their ids."""
-        machine = self.machine
-        site = backup.site
-        step = self.step
-        steps = []
+        """Return the steps, in their order."""
+        steps: list[Step] = []
+
+        def add(key: str, title: str, action: Callable[[], str | None]) -> None:
+            steps.append(self.step(key, title, action))
+
         is_open = self.node.exists(RESTORED)
+        is_repaired = repair.NAME in self.record.done
         if not is_open:
-            title = "keep the site's services and jobs from running"
-            steps.append(step("", title, lambda: self._hold(backup)))
-        # The copies on a spare share their files.
-        copies = os.path.dirname(backup.directory) if self.record.earlier else ""
+            add("", "keep the site's services and jobs from running", lambda: self._hold(backup))
+
+        # The software. Accounts precede packages, which would take their ids.
+        # The copies on a spare share their files, so none of them gets new owners.
+        copies = os.path.dirname(backup.directory) if self.record.is_on_spare else ""
         create = users.CreateUsers(self.node, self.node, backup=backup.directory, spared=copies)
-        steps += [
-            step("accounts", create.title, create.apply),
-            step("packages", "install the packages", lambda: self._install(backup)),
-            step("configuration", "restore the configuration", lambda: self._configure(backup)),
-        ]
+        add("accounts", create.title, create.apply)
+        add("packages", "install the packages", lambda: self._install(backup))
+        add("configuration", "restore the configuration", lambda: self._configure(backup))
+
+        # The data.
         if self.record.earlier:
             reuse = functools.partial(spare_site.reuse_data, self, self.record.earlier)
-            steps.append(step("reuse", "reuse the data of the previous copy", reuse))
-        steps += [
-            places.copy_step(self, backup),
-            *places.exchange_steps(self, backup),
-            step(
-                "units", "create the log paths, and enable the units", lambda: self._enable(backup)
-            ),
-        ]
+            add("reuse", "reuse the data of the previous copy", reuse)
+        steps.append(places.copy_step(self, backup))
+        steps.extend(places.exchange_steps(self, backup))
+        add("units", "create the log paths, and enable the units", lambda: self._enable(backup))
+
+        # Without --pair-is-gone, the site stays isolated.
         if not self.record.is_opening:
             title = "start the services, without network and without jobs"
-            steps.append(step("", title, lambda: self._start_isolated(backup)))
-            if repair.NAME not in self.record.done:
-                steps.append(step("", repair.TITLE, lambda: self._repair_for_test(backup)))
-            if self.record.earlier:
-                steps.append(step("", "test the restored site", lambda: trial.run(self, backup)))
+            add("", title, lambda: self._start_isolated(backup))
+            if not is_repaired:
+                add("", repair.TITLE, lambda: self._repair_for_test(backup))
+            if self.record.is_on_spare:
+                add("", "test the restored site", lambda: trial.run(self, backup))
             return steps
-        if not is_open and repair.NAME not in self.record.done:
-            steps.append(step("", repair.TITLE, lambda: self._repair_in_isolation(backup)))
-        new = self.record.address
-        return [
-            *steps,
-            step(
-                "address", f"add {new or site.address}", lambda: address.add(machine, backup, new)
-            ),
-            step("queue", "queue the backup's waiting mail", lambda: self._copy_queues(backup)),
-            step("open", "end the isolation", lambda: self._open(backup)),
-            step("", "start the services and the jobs", lambda: self._serve(backup)),
-        ]
+
+        # With it, the site begins to serve.
+        if not is_open and not is_repaired:
+            add("", repair.TITLE, lambda: self._repair_in_isolation(backup))
+        new_address = self.record.address
+        title = f"add {new_address or backup.site.address}"
+        add("address", title, lambda: address.add(self.machine, backup, new_address))
+        add("queue", "queue the backup's waiting mail", lambda: self._copy_queues(backup))
+        add("open", "end the isolation", lambda: self._open(backup))
+        add("", "start the services and the jobs", lambda: self._serve(backup))
+        return steps
 
     def _hold(self, backup: ExtractedBackup) -> None:
         isolation.hold(self.machine, backup)
@@ -208,29 +222,19 @@ class MachineRestore(Restore):
         machine = self.machine
         node = self.node
         site = backup.site
-        # The operating system's accounts keep their ids here.
-        old = users.read(node, backup.directory)
-        new = users.read(node)
-        owners = ["--numeric-ids"]
-        for kind, before, now in (("user", old.uids, new.uids), ("group", old.gids, new.gids)):
-            changed = [name for name in before if now.get(name, before[name]) != before[name]]
-            pairs = ["0:0", *(f"{before[name]}:{now[name]}" for name in changed)]
-            owners.append(f"--{kind}map={','.join(pairs)}")
+        owner_options = self._owner_options(backup)
         backup.close_parents(machine)
-        copied = configuration.copy_from_backup(machine, backup.directory, site, owners)
-        databases.load_sqlite(backup, "", machine.root, set(copied).__contains__)
-        if previous := self.record.earlier:
-            spare_site.discard_files(self, previous, backup, copied)
-        # To setup, that directory would mean that this machine has been a standby.
-        replaced = f"{DIRECTORY}/replaced"
-        if previous and previous.sources:  # the machine's own files are saved already
-            replaced += "-last"
-            node.run(["rm", "-rf", replaced])
-        node.run(["mv", "-T", "--backup=numbered", configuration.OVERWRITTEN, replaced])
+        copied = configuration.copy_from_backup(machine, backup.directory, site, owner_options)
+        copied_paths = set(copied)
+        databases.load_sqlite(backup, "", machine.root, lambda path: path in copied_paths)
+        if self.record.earlier:
+            spare_site.discard_files(self, self.record.earlier, backup, copied)
+        self._keep_replaced_files()
         # The passwords and /etc/hosts come as from a peer, even if that had this machine's name.
         export = {**json.loads(accounts.snapshot(backup.files, site)), "node": "", "keys": {}}
         warnings = accounts.receive(machine, site, json.dumps(export))
-        if not previous:  # a spare's next merge needs them, to delete what the pair has deleted
+        # A spare's next merge needs these files, to delete what the pair has deleted.
+        if not self.record.is_on_spare:
             node.remove(accounts.FILE, accounts.BASE)
         warnings += sudo_rules.install(machine, backup.sudo_rules)
         if node.exists(programs.TRUSTED_TABLE):  # any host with a node's old address could relay
@@ -242,6 +246,24 @@ class MachineRestore(Restore):
                 node.write(f"{DIRECTORY}/firewall-{name}", rules, 0o600)
         return "\n".join(warnings)
 
+    def _owner_options(self, backup: ExtractedBackup) -> list[str]:
+        """Return rsync's options for the accounts of the system, which keep their ids here."""
+        in_backup = users.read(self.node, backup.directory)
+        here = users.read(self.node)
+        return [
+            "--numeric-ids",
+            f"--usermap={_id_map(in_backup.uids, here.uids)}",
+            f"--groupmap={_id_map(in_backup.gids, here.gids)}",
+        ]
+
+    def _keep_replaced_files(self) -> None:
+        """Rename OVERWRITTEN, which would tell setup that this machine has been a standby."""
+        target = f"{DIRECTORY}/replaced"
+        if self.record.replaces_previous_copy:  # the machine's own files are saved already
+            target += "-last"
+            self.node.run(["rm", "-rf", target])
+        self.node.run(["mv", "-T", "--backup=numbered", configuration.OVERWRITTEN, target])
+
     def _enable(self, backup: ExtractedBackup) -> str:
         machine = self.machine
         node = self.node
@@ -250,7 +272,7 @@ class MachineRestore(Restore):
         present = {mount.target for mount in queue_mounts.listed(node)}
         for source, target, options in queue_mounts.listed(node, f"{backup.directory}/etc/fstab"):
             if target not in present:
-                node.attempt(["mkdir", "-p", source, target])
+                node.attempt(["mkdir", "-p", source, target])  # if this fails, so does the mount
                 if not node.succeeds(["mount", "-o", options, source, target]):
                     failures.append(f"the mount of {source} at {target}")
                 node.edit(queue_mounts.FSTAB, "append", f"{source} {target} none {options},nofail")
@@ -258,15 +280,16 @@ class MachineRestore(Restore):
         # The packages have also enabled units that the site did not run.
         units.disable(node, isolation.described_units(machine, backup).difference(names))
         units.enable(machine, names)
-        places.remove_work(node, sorted({place.disk for place in self.record.places}))
-        if self.record.earlier:
+        places.remove_work(node, self.record.disks)
+        if self.record.is_on_spare:
             spare_site.remove_empty_asides(self)
         return f"warning: cannot create {errors.join_names(failures)}" if failures else ""
 
     def _copy_queues(self, backup: ExtractedBackup) -> None:
         for queue in queues.in_backup(backup):
             holders = [place for place in self.record.places if is_within(queue, [place.saved])]
-            for place in holders[-1:]:
+            if holders:
+                place = holders[-1]  # the innermost
                 target = place.source + queue.removeprefix(place.saved)
                 queues.copy(self.machine, backup.directory + queue, target)
         integrity.rename_copied_messages(self.machine, units.STOP_TIMEOUT)
@@ -290,7 +313,8 @@ class MachineRestore(Restore):
         if repair.NAME in self.record.done or not repair.is_needed(self.machine, backup):
             return []
         timers = [name for name in backup.facts.new_units if name.endswith(".timer")]
-        return [*(unit.name for unit in backup.site.of_part(JOBS)), *timers]
+        jobs = [unit.name for unit in backup.site.of_part(JOBS)]
+        return [*jobs, *timers]
 
     def _repair_in_isolation(self, backup: ExtractedBackup) -> str:
         """Repair before a user, a queued message or a job can reach the mail."""
@@ -302,7 +326,8 @@ class MachineRestore(Restore):
         remark = ""
         with contextlib.suppress(errors.Failed):  # _serve() tries again, and reports the error
             remark = repair.repair(self.machine, backup)
-            if not (failed and remark):
+            may_need_missing_service = bool(failed) and bool(remark)
+            if not may_need_missing_service:
                 # The next step flushes the disks, and saves this.
                 self.record.done.append(repair.NAME)
         isolation.hold(self.machine, backup)
@@ -322,7 +347,7 @@ class MachineRestore(Restore):
                 remarks.append(repair.before_jobs(machine, backup))
             isolation.release_jobs(machine)
             if waiting:
-                units.start(self.node, waiting, units.STOP_TIMEOUT)
+                units.start(self.node, waiting, units.STOP_TIMEOUT)  # the next line finds failures
             remarks += services.require_running(machine, backup)
         except errors.Failed as error:
             raise errors.Failed(
@@ -333,3 +358,13 @@ class MachineRestore(Restore):
         self.node.write(RESTORED_SITE, address.with_addresses(site, chosen).to_json())
         self.node.remove(f"{DIRECTORY}/{record.NAME}")
         return "\n".join(filter(None, remarks))
+
+
+def _id_map(old_ids: Mapping[str, int], new_ids: Mapping[str, int]) -> str:
+    """Return the value of rsync's --usermap or --groupmap."""
+    pairs = ["0:0"]
+    for name, old_id in old_ids.items():
+        new_id = new_ids.get(name, old_id)
+        if new_id != old_id:
+            pairs.append(f"{old_id}:{new_id}")
+    return ",".join(pairs)

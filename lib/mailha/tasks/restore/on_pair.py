@@ -46,7 +46,8 @@ class PairRestore(Restore):
 
     def __init__(self, machine: Machine, server: str = "") -> None:
         super().__init__(machine)
-        self._view = view = roles.select_server(roles.read_view(machine), server)
+        view = roles.select_server(roles.read_view(machine), server)
+        self._view = view
         self._cib = view.situation.cib
         self._cluster = Cluster(self.node)
         self._resources = layout.resources(self._cib, view.service.server)
@@ -66,8 +67,8 @@ class PairRestore(Restore):
         """Return the record of a restore that has begun."""
         for name in directories.existing(self._disks[0], WORK):
             with directories.own(self._disks[0], name) as work:
-                if begun := record.read(work):
-                    return begun
+                if restore_record := record.read(work):
+                    return restore_record
         return None
 
     def save(self) -> None:
@@ -83,19 +84,19 @@ class PairRestore(Restore):
     def plan(self, backup: ExtractedBackup) -> Iterator[str]:
         """Complete a new record. Yield what the administrator must know."""
         self._require_stoppable()
-        restored = [path for path in backup.facts.points if path in self._points]
-        restored = sorted(filter(layout.has_data, restored))
-        yield from backup.require_paths(
-            [path for path in backup.facts.paths if is_within(path, restored)]
-        )
-        restored = list(filter(backup.has, restored))
+        common_points = [path for path in backup.facts.points if path in self._points]
+        data_points = sorted(path for path in common_points if layout.has_data(path))
+        needed_paths = [path for path in backup.facts.paths if is_within(path, data_points)]
+        yield from backup.require_paths(needed_paths)
+        restored = [path for path in data_points if backup.has(path)]
         self._require_same_site(backup, restored)
         backup.newer_products(self.machine)
         self.record.queues = self._present_queues(backup)
         spared = [*self._points, *self._points.values(), *self._site.machine, backup.directory]
-        spared += [*self.record.queues, *queues.shared(self._cib)]
+        kept_queues = [*self.record.queues, *queues.shared(self._cib)]
+        spared += kept_queues
         for path in restored:
-            if not is_within(path, [*self.record.queues, *queues.shared(self._cib)]):
+            if not is_within(path, kept_queues):
                 source = self._points[path] or path
                 copy = backup.directory + path
                 place = places.new_place(self.machine, path, source, spared, copy)
@@ -108,8 +109,9 @@ class PairRestore(Restore):
             "Users get no mail while the services are stopped. A finished restore cannot be undone "
             "with --undo."
         )
-        others = {*self._points, *backup.facts.points}.difference(restored)
-        if others := set(filter(layout.has_data, others)):
+        other_points = {*self._points, *backup.facts.points}.difference(restored)
+        others = [path for path in other_points if layout.has_data(path)]
+        if others:
             yield (
                 "warning: these directories are not restored, because either the backup or the "
                 f"pair lacks them: {' '.join(sorted(others))}"
@@ -134,15 +136,18 @@ class PairRestore(Restore):
         if not restored:
             raise errors.Failed("the backup has no directory of this pair", remedy=remedy)
         present = layout.databases(self.machine, self._resources.members, self._site)
-        for name in sorted(backup.facts.dumps.keys() - {database.name for database in present}):
+        present_names = {database.name for database in present}
+        for name in sorted(backup.facts.dumps.keys() - present_names):
             # The directory of another PostgreSQL release would take the present one's place.
-            if self._site.group and any(kind_of(name) is kind_of(other.name) for other in present):
+            has_other_release = any(kind_of(name) is kind_of(other) for other in present_names)
+            if self._site.group and has_other_release:
                 raise errors.Failed(f"the backup is of {name}, which the pair lacks", remedy=remedy)
         if backup.has("/etc"):
             owners = set(map(backup.owner_of, restored))
             uids = users.read(self.node).uids
             for name, uid in users.read(self.node, backup.directory).uids.items():
-                if uid in owners and uids.get(name, uid) != uid:
+                has_other_uid_here = uids.get(name, uid) != uid
+                if uid in owners and has_other_uid_here:
                     raise errors.Failed(
                         f"{name} has uid {uid} in the backup, but {uids[name]} here", remedy=remedy
                     )
@@ -154,42 +159,50 @@ class PairRestore(Restore):
         if engine.is_mail_server(self._site) and engine.is_running(self.machine):
             running = [queue for _, queue in docker_storage.queues(self.machine) if queue]
         for queue in running:
-            if not backup.has(os.path.dirname(queue)) and any(queues.files(queue)):
+            is_in_backup = backup.has(os.path.dirname(queue))
+            if not is_in_backup and any(queues.files(queue)):
                 problem = f"{queue} has messages, but the backup's containers have another queue"
                 backup.refuse("queue", problem, "wait until they have left", "leave them there")
         return queues.find(self.machine, self._cib, [*known, *running])
 
     def steps(self, backup: ExtractedBackup) -> list[Step]:
-        """Return the steps of the restore."""
-
-        def complete() -> None:
-            newer = backup.newer_products(self.machine)
-            for name, product in in_cluster(self._cib).items():
-                if product in newer and name in self._stopped:
-                    release.accept(self.machine, name, newer[product])
-            self._hold_queue()
-
+        """Return the steps of the restore, in their order."""
+        # While the mail is running.
         steps = [places.copy_step(self, backup)]
+
+        # Exchange the data. A run that continues must not stop a site that has new mail.
         if not self.may_have_served():
-            if _BANNED not in self.record.done:
+            may_be_stopped = _BANNED in self.record.done
+            if not may_be_stopped:
                 steps += counters.steps_before_stop(self, backup)
-            steps += [self._stop_step(), *places.exchange_steps(self, backup)]
+            steps.append(self._stop_step())
+            steps += places.exchange_steps(self, backup)
         title = "hold the queued mail, because the backup may lack its recipients"
-        steps.append(self.step(_COMPLETE, title, complete))
+        steps.append(self.step(_COMPLETE, title, lambda: self._complete(backup)))
+
+        # Serve again.
         self._is_repair_needed = repair.is_needed(self.machine, backup)
-        if not self._is_repair_due():
-            return [*steps, *self._last_steps()]
-        # Dovecot's repair needs the running server. A job such as a purge must not precede it.
-        jobs = self._resources.jobs
-        _, release_mail, clean_up = self._last_steps()
-        return [
-            *steps,
-            self.step("", "start the services, without the jobs", lambda: self._start(jobs)),
-            self.step("", repair.TITLE, lambda: self._repair(backup)),
-            release_mail,
-            self.step("", "start the jobs", self._start_jobs),
-            clean_up,
-        ]
+        if self._is_repair_due():
+            # Dovecot's repair needs the running server. A job such as a purge must not precede it.
+            jobs = self._resources.jobs
+            steps += [
+                self.step("", "start the services, without the jobs", lambda: self._start(jobs)),
+                self.step("", repair.TITLE, lambda: self._repair(backup)),
+                self._release_step(),
+                self.step("", "start the jobs", self._start_jobs),
+            ]
+        else:
+            steps += [self._start_step(), self._release_step()]
+        steps.append(self._clean_up_step())
+        return steps
+
+    def _complete(self, backup: ExtractedBackup) -> None:
+        """Let newer software open the restored data, and hold the queued mail."""
+        newer = backup.newer_products(self.machine)
+        for name, product in in_cluster(self._cib).items():
+            if product in newer and name in self._stopped:
+                release.accept(self.machine, name, newer[product])
+        self._hold_queue()
 
     def _is_repair_due(self) -> bool:
         return self._is_repair_needed and repair.NAME not in self.record.done
@@ -215,16 +228,24 @@ class PairRestore(Restore):
     def undo_steps(self) -> list[Step]:
         """Return the steps that bring the previous data back."""
         node = self.node
-        begun = self.record
-        if _BANNED not in begun.done:
-            return self._last_steps()[-1:]
-        steps = [] if "move-back" in begun.done else [self._stop_step()]
-        if places.SET_ASIDE in begun.done:
-            title = f"move the restored data to {places.asides(begun, UNDONE)}"
-            steps.append(self.step("move-out", title, lambda: places.move_out(node, begun, UNDONE)))
+        restore_record = self.record
+        may_be_stopped = _BANNED in restore_record.done
+        if not may_be_stopped:  # so no data have moved
+            return [self._clean_up_step()]
+        steps = []
+        has_previous_data_again = "move-back" in restore_record.done
+        if not has_previous_data_again:
+            steps.append(self._stop_step())
+        # Until that step is done, whatever the places hold is a part of the previous data.
+        has_set_all_aside = places.SET_ASIDE in restore_record.done
+        if has_set_all_aside:
+            title = f"move the restored data to {places.asides(restore_record, UNDONE)}"
+            steps.append(
+                self.step("move-out", title, lambda: places.move_out(node, restore_record, UNDONE))
+            )
         title = "bring the previous data back"
-        steps.append(self.step("move-back", title, lambda: places.move_back(node, begun)))
-        return [*steps, *self._last_steps()]
+        steps.append(self.step("move-back", title, lambda: places.move_back(node, restore_record)))
+        return [*steps, self._start_step(), self._release_step(), self._clean_up_step()]
 
     def recover(self, error: errors.MailhaError, say: Reporter) -> str:
         """Undo a restore that has failed. Return the error, followed by the result."""
@@ -232,7 +253,8 @@ class PairRestore(Restore):
             return str(error)
         try:
             if self.may_have_served():
-                self._ban_only(self._resources.jobs if self._is_repair_due() else ())
+                waiting_jobs = self._resources.jobs if self._is_repair_due() else []
+                self._ban_only(waiting_jobs)
                 return f"{error}. The pair has the restored data; 'mailha restore' finishes"
             self._require_disks()
             self.record.is_undoing = True
@@ -254,8 +276,12 @@ class PairRestore(Restore):
             self.save()
             self._cluster.add_constraint(layout.restore_ban(self._stopped, self._ban))
             transitions.wait_for(self.node, self._stopped)
-            for name in filter(self._cluster.status().places.get, self._stopped):
-                raise errors.Failed(f"'{name}' did not stop", remedy="'mailha why' shows the cause")
+            status = self._cluster.status()
+            still_running = [name for name in self._stopped if status.places.get(name)]
+            if still_running:
+                raise errors.Failed(
+                    f"'{still_running[0]}' did not stop", remedy="'mailha why' shows the cause"
+                )
             self._require_disks()
 
         return self.step("", "stop the services, the MTA and the jobs", stop)
@@ -268,18 +294,21 @@ class PairRestore(Restore):
         on_disk = [queue for queue in self.record.queues if is_within(queue, self._points)]
         queues.hold(self.machine, on_disk, note)
 
-    def _last_steps(self) -> list[Step]:
+    def _start_step(self) -> Step:
+        return self.step("", "start the services", self._start)
+
+    def _release_step(self) -> Step:
         floating = addresses.of_site(list(all_resources(self._cib)))
         address = addresses.ip_of(floating[0]) if floating else "127.0.0.1"
-        return [
-            self.step("", "start the services", self._start),
-            self.step(
-                "release",
-                "release the mail for the users whom the site has",
-                lambda: queues.release(self.machine, self.record.held, address),
-            ),
-            self.step("", "clean up", lambda: places.remove_work(self.node, self._disks[::-1])),
-        ]
+        return self.step(
+            "release",
+            "release the mail for the users whom the site has",
+            lambda: queues.release(self.machine, self.record.held, address),
+        )
+
+    def _clean_up_step(self) -> Step:
+        disks = self._disks[::-1]  # the first disk has the record, which must go last
+        return self.step("", "clean up", lambda: places.remove_work(self.node, disks))
 
     def _ban_only(self, banned: Collection[str]) -> None:
         if banned:

@@ -47,13 +47,14 @@ def new_place(
     disk = mounts.mounts(machine).find(source).mount_point
     staying = {*spared, *own_files(machine, [path], generation.NAME)}
     below = sorted(name for name in staying if name.startswith(f"{path}/"))
-    has_database = any(map(is_database, (source, copy or source)))
-    return DataPlace(path, path, disk, source, below, has_database and source == disk)
+    has_database = is_database(source) or is_database(copy or source)
+    is_database_disk = has_database and source == disk
+    return DataPlace(path, path, disk, source, below, is_database_disk)
 
 
 def require_room(machine: Machine, record: RestoreRecord, facts: Description, remedy: str) -> None:
     """Raise errors.Failed unless each disk can hold the backup next to its present data."""
-    for disk in sorted({place.disk for place in record.places}):
+    for disk in record.disks:
         paths = [place.saved for place in record.places if place.disk == disk]
         copies = [record.directory + path for path in paths]
         command = ["du", "-scB1", f"--exclude={BEFORE}*", f"--exclude={UNDONE}*", "--", *copies]
@@ -73,8 +74,7 @@ def require_room(machine: Machine, record: RestoreRecord, facts: Description, re
 
 def asides(record: RestoreRecord, prefix: str = BEFORE) -> str:
     """Return the directories to which the data move, in words."""
-    disks = sorted({place.disk for place in record.places})
-    paths = [os.path.join(disk, directories.aside(record, disk, prefix)) for disk in disks]
+    paths = [os.path.join(disk, directories.aside(record, disk, prefix)) for disk in record.disks]
     return errors.join_names(paths)
 
 
@@ -89,7 +89,9 @@ def _relative(place: DataPlace) -> list[str]:
 
 def _mirror(model: str, top: str, path: str) -> None:
     """Create top + path, with the owners and modes that protect the same path below `model`."""
-    for part in sorted({path, *selection.ancestors([path])} - {""}) if path else ():
+    if not path:
+        return
+    for part in sorted({path, *selection.ancestors([path])} - {""}):
         with safe_paths.parent(top, part) as (directory, name), opened(model, part) as old:
             safe_paths.clone(f"{old}/.", directory, name)
 
@@ -100,10 +102,11 @@ def _move_contents(node: Node, old: str, new: str, spared: Sequence[str], path: 
         moving = []
         for entry in sorted(os.scandir(source), key=lambda entry: entry.name):
             below = f"{path}/{entry.name}"
-            if below in spared or not path and entry.name.startswith(OF_DISK):
+            belongs_to_disk = path == "" and entry.name.startswith(OF_DISK)
+            if below in spared or belongs_to_disk:
                 continue
-            is_parent = any(name.startswith(f"{below}/") for name in spared)
-            if is_parent and entry.is_dir(follow_symlinks=False):
+            holds_spared_path = any(name.startswith(f"{below}/") for name in spared)
+            if holds_spared_path and entry.is_dir(follow_symlinks=False):
                 _mirror(source, target, f"/{entry.name}")
                 _move_contents(node, old, new, spared, below)
             else:
@@ -128,7 +131,8 @@ def move_back(node: Node, record: RestoreRecord) -> None:
     """Undo move_out() with BEFORE, which may have been interrupted."""
     for place in record.places:
         name = directories.aside(record, place.disk)
-        if os.path.isdir(os.path.join(place.disk, name) + place.inside):
+        has_previous_data = os.path.isdir(os.path.join(place.disk, name) + place.inside)
+        if has_previous_data:
             with (
                 directories.own(place.disk, name) as aside,
                 opened(aside, place.inside) as old,
@@ -156,11 +160,8 @@ def _copy(restore: Restore, backup: ExtractedBackup) -> None:
         # This record is newer than the dump, so it may list queued messages that the dump lacks.
         emptied.append(bluemind.DELIVERED_IDS)
     for number, place in enumerate(restore.record.places):
-        patterns = [f"/{name}*" for name in OF_DISK]
-        patterns += [glob.escape(path) for path in _relative(place)]
-        for directory in emptied:
-            if is_within(directory, [place.saved]):
-                patterns.append(f"{glob.escape(directory.removeprefix(place.saved))}/*")
+        patterns = _excluded_patterns(place, emptied)
+        # rsync deletes only in WORK, which has nothing but copies from a backup.
         command = ["rsync", *EXACT_COPY, "--modify-window=-1", "--delete-excluded"]
         command += ["--from0", "--exclude-from=-"]
         with work_directory(restore.record, place.disk) as work:
@@ -168,10 +169,20 @@ def _copy(restore: Restore, backup: ExtractedBackup) -> None:
             reply = restore.node.attempt(
                 command, stdin="\0".join(patterns), timeout=COPY_TIMEOUT, watched="the copy"
             )
-            if reply.code:
+            if reply.code != 0:
                 cause = errors.one_line(reply.stderr.partition("\n")[0])
                 raise errors.Failed(f"cannot copy {backup.directory}{place.saved}: {cause}")
             databases.load_sqlite(backup, place.saved, f"{work}/{number}")
+
+
+def _excluded_patterns(place: DataPlace, emptied: Sequence[str]) -> list[str]:
+    """Return rsync's patterns for what a place does not get. emptied: directories anywhere."""
+    patterns = [f"/{name}*" for name in OF_DISK]
+    patterns += [glob.escape(path) for path in _relative(place)]
+    for directory in emptied:
+        if is_within(directory, [place.saved]):
+            patterns.append(f"{glob.escape(directory.removeprefix(place.saved))}/*")
+    return patterns
 
 
 def _move_in(restore: Restore, backup: ExtractedBackup) -> None:
@@ -181,7 +192,8 @@ def _move_in(restore: Restore, backup: ExtractedBackup) -> None:
             opened(place.disk, place.inside) as new,
         ):
             _move_contents(restore.node, f"{work}/{number}", new, _relative(place))
-            if is_within(place.saved, backup.facts.paths):
+            has_directory_itself = is_within(place.saved, backup.facts.paths)
+            if has_directory_itself:
                 with safe_paths.parent(new, "/.") as (directory, name):
                     safe_paths.clone(backup.directory + place.saved, directory, name)
             elif place.saved in backup.facts.sample:  # the backup program got only its contents
@@ -215,8 +227,10 @@ def exchange_steps(restore: Restore, backup: ExtractedBackup) -> list[Step]:
     restored = [place.saved for place in record.places]
     for name in record.dumps:
         omitted = backup.facts.omitted.get(name)
-        if omitted and name in backup.ignored and not is_within(omitted.directory, restored):
-            continue  # the present database stays
+        is_outside_places = omitted is not None and not is_within(omitted.directory, restored)
+        keeps_present_database = is_outside_places and name in backup.ignored
+        if keeps_present_database:
+            continue
         load = functools.partial(databases.load, restore, backup, name)
         steps.append(restore.step(f"load {name}", f"load the dump of {name}", load))
     return [*steps, *counters.steps(restore, backup)]

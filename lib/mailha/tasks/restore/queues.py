@@ -79,7 +79,9 @@ def scheduled(queues: Sequence[str]) -> Iterator[tuple[str, int, str]]:
     for queue in queues:
         if os.path.basename(queue) in _SCHEDULED and os.path.isdir(queue):
             for _, directory, name in files(queue):
-                if os.lstat(name, dir_fd=directory).st_mode & stat.S_IXUSR:
+                mode = os.lstat(name, dir_fd=directory).st_mode
+                is_complete = bool(mode & stat.S_IXUSR)
+                if is_complete:
                     yield queue, directory, name
 
 
@@ -94,8 +96,11 @@ def require_holdable(machine: Machine, backup: ExtractedBackup) -> None:
 def hold(machine: Machine, queues: Sequence[str], note: Callable[[list[str]], None]) -> None:
     """Keep a stopped MTA from delivering. note: gets the ids of the messages before that."""
     node = local(machine)
-    of_exim = list(exim_queue.messages(node, frozen=False)) if exim_queue.is_among(queues) else []
-    note([*(name for _, _, name in scheduled(queues)), *of_exim])
+    of_exim = []
+    if exim_queue.is_among(queues):
+        of_exim = list(exim_queue.messages(node, frozen=False))
+    of_postfix = [name for _, _, name in scheduled(queues)]
+    note([*of_postfix, *of_exim])
     exim_queue.freeze(node, of_exim)
     # This is what `postsuper -h ALL` does. That cannot run in a stopped container.
     for queue, directory, name in scheduled(queues):
@@ -118,8 +123,11 @@ def _seen_from_host(machine: Machine, instance: PostfixInstance, address: str) -
         return address
     host, _, port = address.rpartition(":")
     found = local(machine).attempt([*instance.prefix, "getent", "ahosts", host.strip("[]")])
-    ip = ipaddress.ip_address("".join(found.stdout.split()[:1]))
-    if found.code or ip.is_loopback:
+    words = found.stdout.split()
+    if found.code != 0 or not words:
+        raise ValueError("the container does not know that server")
+    ip = ipaddress.ip_address(words[0])
+    if ip.is_loopback:
         raise ValueError("only the container reaches that server")
     return f"[{ip}]:{port}"
 
@@ -128,16 +136,20 @@ def _is_accepted_by_lmtp(machine: Machine, instance: PostfixInstance, recipient:
     """Return True if Postfix delivers to LMTP servers, and each of them has the user."""
     servers = dependencies.services(instance)
     addresses = [server.address for server in servers if server.kind == dependencies.DELIVERY]
-    for address in addresses:
-        client = SmtpClient("localhost", delivery.SMTP_TIMEOUT)
-        with contextlib.suppress(OSError, ValueError), contextlib.closing(client):
-            reachable = _seen_from_host(machine, instance, address)
-            client.attach(dependencies.connect(instance, reachable))
-            client.command("LHLO localhost")
-            if client.send_envelope("", recipient).startswith("2"):
-                continue
+    if not addresses:
         return False
-    return bool(addresses)
+    return all(_has_user(machine, instance, address, recipient) for address in addresses)
+
+
+def _has_user(machine: Machine, instance: PostfixInstance, address: str, recipient: str) -> bool:
+    """Return True if an LMTP server can be reached, and accepts the recipient."""
+    client = SmtpClient("localhost", delivery.SMTP_TIMEOUT)
+    with contextlib.suppress(OSError, ValueError), contextlib.closing(client):
+        reachable = _seen_from_host(machine, instance, address)
+        client.attach(dependencies.connect(instance, reachable))
+        client.command("LHLO localhost")
+        return client.send_envelope("", recipient).startswith("2")
+    return False
 
 
 def _release_postfix(machine: Machine, identifiers: Collection[str], address: str) -> str:
@@ -161,7 +173,8 @@ def _release_postfix(machine: Machine, identifiers: Collection[str], address: st
     left = set(identifiers)
     unknown = set()
     running = instances.running(machine)
-    running += postfix.running(machine) if engine.is_running(machine) else []
+    if engine.is_running(machine):
+        running += postfix.running(machine)
     advice = "postsuper -H ID"
     for instance in running:
         held = [mail for mail in postqueue.read(machine, instance) if mail.identifier in left]
@@ -173,6 +186,7 @@ def _release_postfix(machine: Machine, identifiers: Collection[str], address: st
                 advice = instance.advice("postsuper", "-H ID")
         names = "".join(f"{name}\n" for name in released)
         node.run(instance.command("postsuper", "-H", "-"), stdin=names, timeout=COPY_TIMEOUT)
+        # If the flush fails, Postfix delivers the messages at its next queue run.
         node.attempt(instance.command("postqueue", "-f"))
         left -= released
     if not left:

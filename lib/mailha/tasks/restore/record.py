@@ -102,6 +102,21 @@ class RestoreRecord:
     earlier: EarlierSite | None = None
     is_tested: bool = False
 
+    @property
+    def is_on_spare(self) -> bool:
+        """True if the machine is a spare, which restores each copy over the previous one."""
+        return self.earlier is not None
+
+    @property
+    def replaces_previous_copy(self) -> bool:
+        """True on a spare whose own data an earlier restore has already set aside."""
+        return self.earlier is not None and bool(self.earlier.sources)
+
+    @property
+    def disks(self) -> list[str]:
+        """The mount points of the disks that have the places."""
+        return sorted({place.disk for place in self.places})
+
 
 def read(directory: str) -> RestoreRecord | None:
     """Return the record in a directory. Raises errors.Failed if it cannot be used."""

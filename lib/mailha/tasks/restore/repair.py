@@ -36,7 +36,8 @@ def is_needed(machine: Machine, backup: ExtractedBackup) -> bool:
     """Return False if repair() has nothing to do or to report. This needs no running server."""
     if backup.facts.is_stopped:
         return False
-    has_indexes = backup.facts.changed != [] and any(counters.directories_in(backup))
+    may_have_changed = backup.facts.changed != []  # None means that it is unknown
+    has_indexes = may_have_changed and any(counters.directories_in(backup))
     return has_indexes or bool(backup.facts.unsettled) or _has_unknown_server(backup)
 
 
@@ -62,7 +63,8 @@ def repair(machine: Machine, backup: ExtractedBackup) -> str:
     unsettled = set()
     for directory in _real(backup.facts.unsettled):
         names = [store.name(directory) for store in stores]
-        unsettled.add(next(filter(None, names), directory))
+        known_names = [name for name in names if name]
+        unsettled.add(known_names[0] if known_names else directory)
     for name in sorted(unsettled):
         problems.append(f"{name} kept changing during the copy, and may be incomplete")
     if failures:
@@ -127,8 +129,10 @@ def _has_unknown_server(backup: ExtractedBackup) -> bool:
 
 
 def _changed(backup: ExtractedBackup) -> set[str]:
-    changed = backup.facts.changed
-    return _real(counters.directories_in(backup) if changed is None else changed)
+    """Return the directories that have changed during the backup; all if that is unknown."""
+    if backup.facts.changed is None:
+        return _real(counters.directories_in(backup))
+    return _real(backup.facts.changed)
 
 
 def _real(paths: Iterable[str]) -> set[str]:

@@ -36,7 +36,9 @@ def _start_order(site: Contents) -> dict[str, list[str]]:
         if unit.part == JOBS:
             stages[JOBS].append(unit.name)
         elif unit.part == MTA or unit.name.startswith("postfix"):
-            stages[MTA] += [unit.name, PLAIN] if unit.name == INSTANCE else [unit.name]
+            stages[MTA].append(unit.name)
+            if unit.name == INSTANCE:
+                stages[MTA].append(PLAIN)
         elif kind_of(unit.name.removesuffix(".service")):
             stages["databases"].append(unit.name)
         else:
@@ -87,7 +89,12 @@ def _daemons(backup: ExtractedBackup, without: Collection[str]) -> dict[str, Seq
     sockets = {unit.name: unit.listens for unit in backup.site.units if unit.daemon or unit.listens}
     sockets.update(backup.facts.daemons)
     wanted = set(names(backup, without))
-    return {name: sockets[name] for name in sockets if wanted & {name, re.sub(r"@.*\.", ".", name)}}
+    daemons = {}
+    for name, listens in sockets.items():
+        plain_name = re.sub(r"@.*\.", ".", name)
+        if name in wanted or plain_name in wanted:
+            daemons[name] = listens
+    return daemons
 
 
 def wait_for_ports(
@@ -113,11 +120,14 @@ def wait_for_ports(
 
 def require_ports(machine: Machine, backup: ExtractedBackup, without: Collection[str] = ()) -> None:
     """Raise errors.Failed unless the mail ports open."""
-    for port, name in wait_for_ports(machine, backup, without).items():
-        remedy = f"fix what 'journalctl -u {name}' shows on {local(machine).name}"
-        if lost_addresses.unreachable(machine):
-            remedy = f"fix 'nft -f {lost_addresses.NAT_FILE}', or {remedy}"
-        raise errors.Failed(f"nothing listens on port {port}", remedy=remedy)
+    closed_ports = wait_for_ports(machine, backup, without)
+    if not closed_ports:
+        return
+    port = min(closed_ports)
+    remedy = f"fix what 'journalctl -u {closed_ports[port]}' shows on {local(machine).name}"
+    if lost_addresses.unreachable(machine):
+        remedy = f"fix 'nft -f {lost_addresses.NAT_FILE}', or {remedy}"
+    raise errors.Failed(f"nothing listens on port {port}", remedy=remedy)
 
 
 def require_running(
@@ -125,9 +135,11 @@ def require_running(
 ) -> list[str]:
     """Raise errors.Failed for a dead unit. Return a warning for each one that --ignore names."""
     dead = _dead(machine, backup, without)
-    if fatal := [name for name in dead if name not in backup.ignored]:
+    fatal = [name for name in dead if name not in backup.ignored]
+    if fatal:
+        verb = "are" if len(fatal) > 1 else "is"
         raise errors.Failed(
-            f"{errors.join_names(fatal)} {'are' if fatal[1:] else 'is'} not running",
+            f"{errors.join_names(fatal)} {verb} not running",
             remedy=f"fix what 'journalctl -u {fatal[0]}' shows on {local(machine).name}, or do "
             f"without that unit with --ignore {fatal[0]}",
         )

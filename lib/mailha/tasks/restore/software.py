@@ -30,9 +30,11 @@ def plan(machine: Machine, backup: ExtractedBackup, record: RestoreRecord) -> It
     needed = {name.partition(":")[0] for name in backup.facts.needed}
     _require_same_system(machine, backup, present)
     requests = _requests(backup, present, needed)
-    requests["iputils-ping" if present.manager == "apt" else "iputils"] = ""
+    ping_package = "iputils-ping" if present.manager == "apt" else "iputils"
+    requests[ping_package] = ""
     requests["nftables"] = ""  # also for a site that must serve at another address
-    optional = [] if engine.is_mail_server(backup.site) or backup.closed_ports else ["nftables"]
+    needs_nftables = engine.is_mail_server(backup.site) or backup.closed_ports != ""
+    optional = [] if needs_nftables else ["nftables"]
     if backup.sudo_rules and packages.SUDO not in present.packages:
         requests[packages.SUDO] = ""
     record.packages = {name: requests[name] for name in requests if name not in backup.ignored}
@@ -102,8 +104,11 @@ def _saved_versions(
     """Return the backup's versions of the packages that will be here and are not held."""
     versions = {}
     for name, package in backup.facts.software.get("packages", {}).items():
-        is_wanted = name in requests or name in present.packages and package["kind"] != MACHINE
-        if is_wanted and not requests.get(name) and name not in backup.ignored:
+        if name in requests:
+            is_wanted = requests[name] == ""  # a held package is requested with its version
+        else:
+            is_wanted = name in present.packages and package["kind"] != MACHINE
+        if is_wanted and name not in backup.ignored:
             versions[name] = package["version"]
     return versions
 
@@ -141,7 +146,8 @@ def install(machine: Machine, backup: ExtractedBackup, record: RestoreRecord) ->
     # that the pair still uses.
     answers = [line for line in backup.facts.debconf.splitlines() if line.split()[0] in new]
     for file in backup.files.files.names("/etc/dbconfig-common"):
-        if (owner := file.removesuffix(".conf")) != file:
+        if file.endswith(".conf"):
+            owner = file.removesuffix(".conf")
             answers.append(f"{owner} {owner}/dbconfig-install boolean false")
     automatic = [name for name in new if new[name].get("automatic")]
     selections = "\n".join([*answers, ""])

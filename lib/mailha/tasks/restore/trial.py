@@ -111,7 +111,8 @@ def deliver(machine: Machine, client: ImapClient, address: str, recipient: str) 
     deadline = machine.clock.monotonic() + ARRIVAL_TIMEOUT
     while True:
         try:
-            way = way or _send(machine, address, recipient, message)
+            if not way:
+                way = _send(machine, address, recipient, message)
             if mailbox.has_arrived(client, message):
                 return f"a test message has arrived {way}"
             deferral = _retry(machine) or deferral  # during an attempt, the queue has no reason
@@ -138,7 +139,8 @@ def _send(machine: Machine, address: str, recipient: str, message: str) -> str:
         return f"through port {SMTP_PORT}"
     except SmtpRefused as error:
         reply = reply_of(error)
-        if not smtp.is_policy(reply) and not reply.startswith(("450 4.1.2", "450 4.1.8")):
+        needs_dns = reply.startswith(("450 4.1.2", "450 4.1.8"))
+        if not smtp.is_policy(reply) and not needs_dns:
             raise
     local(machine).run(["sendmail", "-i", "-f", "<>", "--", recipient], stdin=message)
     return f"through sendmail, because port {SMTP_PORT} answers '{reply}'"
@@ -149,6 +151,7 @@ def _retry(machine: Machine) -> str:
     for instance in instances.running(machine):
         for mail in postqueue.read(machine, instance):
             if mail.reason and mail.sender == postqueue.NULL_SENDER:
+                # If the flush fails, the message stays deferred, which deliver() reports.
                 local(machine).attempt(instance.command("postqueue", "-f"))
                 return mail.reason
     return ""
