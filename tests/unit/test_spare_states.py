@@ -32,13 +32,14 @@ from fake_spare import (
 )
 from test_task_frame import state as snapshot
 
+from mailha.common import activity
 from mailha.console import questions
 from mailha.pair import keys
 from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
 from mailha.site.records import spare
-from mailha.tasks.spare import command, copies, plan, serving
+from mailha.tasks.spare import command, copies, plan, sending, serving
 from mailha.tasks.spare.receiving import PAIR, SERVING
 from mailha.tasks.spare.state import State
 
@@ -668,3 +669,21 @@ def test_interrupted_undo_is_finished_by_the_same_commands():
         assert not pair.alice.glob(f"{pair.site.volumes[0].place}/{spare.KEYS}/*")
     for pair in interrupted(released, UNDO, on="carol", at="change"):
         assert not pair.carol.glob(f"{copies.DIRECTORY}/*")
+
+
+def test_copy_leaves_its_progress_for_the_terminal_and_prints_none(monkeypatch):
+    pair = receiving()
+    transfer = sending.SpareCopy.transfer
+    notes = []
+
+    def transfer_with_note(copy):
+        activity.note("3 MiB sent to the spare")
+        notes.append(pair.alice.read(sending.NOTE))
+        return transfer(copy)
+
+    monkeypatch.setattr(sending.SpareCopy, "transfer", transfer_with_note)
+    result = pair.run("spare --copy")
+    assert result.code == 0, result.err
+    assert notes == ["3 MiB sent to the spare"]
+    assert not pair.alice.read(sending.NOTE)
+    assert "MiB" not in words(result)

@@ -10,9 +10,10 @@ from scripted_node import ScriptedNode
 from test_restore import fill, tree
 from test_task_spare import Spare
 
+from mailha.common import activity
 from mailha.node import documents
 from mailha.services.contents import RESTORED
-from mailha.tasks.spare import copies, receiving
+from mailha.tasks.spare import copies, receiving, transfer
 
 
 @pytest.fixture
@@ -61,3 +62,23 @@ def test_copy_that_has_arrived_is_stored_by_one_process(spare, monkeypatch, is_s
     receiving.answer(spare.machine, receiving.FINISH, "192.0.2.1")
     assert copies.arrived(spare.machine)
     assert node.log.count("/usr/sbin/mailha spare --store") == (not is_storing)
+
+
+def test_progress_adds_up_the_passes_of_rsync(spare, tmp_path):
+    fill(tmp_path, {"proc/7/io": f"rchar: 1\nwchar: {3 << 20}\n"})
+    fill(tmp_path, {"proc/8/io": f"rchar: 1\nwchar: {2 << 20}\n"})
+    copy = object.__new__(transfer.SpareCopy)
+    copy._machine = spare.machine
+    copy._spare_work = lambda: None
+    copy._bytes_sent = {}
+    notes = []
+    with activity.passed_to(notes.append), activity.doing("copy"):
+        for pid in (7, 7, 8, 9):  # the last one has already ended
+            copy._observer(["rsync"])(pid)
+        copy._observer(["find"])
+    assert notes == [
+        "3 MiB sent to the spare",
+        "5 MiB sent to the spare",
+        "5 MiB sent to the spare; waiting for the search for changes",
+        "",
+    ]

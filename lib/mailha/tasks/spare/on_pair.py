@@ -7,7 +7,7 @@ import argparse
 import contextlib
 from dataclasses import replace
 
-from mailha.common import errors
+from mailha.common import activity, errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair import keys
@@ -54,7 +54,9 @@ def send(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     view = _active_view(machine)
     link = sending.SpareLink(machine, view, _require_spare(view))
     terminal.is_logged = False  # the journal has the unit's output
-    sending.send(machine, view, link, terminal.line)
+    with activity.passed_to(lambda text: sending.write_note(machine, text)):
+        with activity.doing("sending a copy"):  # its end withdraws the note
+            sending.send(machine, view, link, terminal.line)
 
 
 def undo(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
@@ -248,15 +250,17 @@ def _copy(machine: Machine, terminal: Terminal, link: sending.SpareLink) -> None
     node = local(machine)
     request_time = machine.clock.wall()
 
-    def wait() -> None:
-        wait_until(COPY_TIMEOUT, lambda: not units.running(node, [sending.UNIT]))
+    def has_ended() -> bool:
+        is_running = bool(units.running(node, [sending.UNIT]))
+        activity.note(machine.files.text(sending.NOTE) if is_running else "")
+        return not is_running
 
     terminal.line(f"{node.name}: send a copy to {link.settings.host}")
     try:
-        with progress.reported(terminal.line, lambda: ""):
-            wait()
+        with activity.doing("sending a copy"), progress.reported(terminal.line, lambda: ""):
+            wait_until(COPY_TIMEOUT, has_ended)
             sending.start(machine)
-            wait()
+            wait_until(COPY_TIMEOUT, has_ended)
     except KeyboardInterrupt:
         raise KeyboardInterrupt("The copy continues; 'mailha spare' shows its result.") from None
     contact = link.last_contact()

@@ -35,6 +35,9 @@ STATE_TIMEOUT = 30.0
 ANSWERED = f"{RUN_DIRECTORY}/answered"
 """Exists if the spare has said, since this node's boot, whether it has taken over."""
 
+NOTE = f"{RUN_DIRECTORY}/note"
+"""How far the running copy is, for the activity line of the command that waits for it."""
+
 _FIRST_RELEASE = "1.4"
 """The release of a spare whose reply names none."""
 
@@ -145,6 +148,12 @@ def _ask_about_takeover(machine: Machine, link: SpareLink) -> None:
 def start(machine: Machine) -> None:
     """Start a copy in the background, unless one is running. Raises errors.Failed."""
     receiving.start_unit(machine, UNIT, "--in-unit")
+
+
+def write_note(machine: Machine, text: str) -> None:
+    """Replace the text of NOTE."""
+    with contextlib.suppress(errors.Failed):  # a full /run must not end the copy
+        machine.files.write_atomic(NOTE, text.encode(), 0o600)
 
 
 def send(machine: Machine, view: View, link: SpareLink, say: Reporter) -> None:

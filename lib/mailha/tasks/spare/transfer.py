@@ -19,12 +19,13 @@ The description lists the directories that have changed, and the restore repairs
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 from typing import Callable, Sequence
 
-from mailha.common import errors
-from mailha.node import documents, stalls
+from mailha.common import activity, errors
+from mailha.node import documents, space, stalls
 from mailha.node.commands import ENVIRONMENT, describe_exit
 from mailha.node.machine import Machine
 from mailha.pair.copying import FILES_VANISHED
@@ -97,6 +98,7 @@ class SpareCopy(saving.Backup):
         plan.described.paths = [*self._paths, layout.DIRECTORY]
         self._changed: set[str] = set()
         self._database_rules: list[str] = []
+        self._bytes_sent: dict[int, int] = {}  # by the pid of each rsync
 
     def transfer(self) -> Description:
         """Bring the spare's mirror up to date. Raises errors.Failed and KeyboardInterrupt.
@@ -275,10 +277,28 @@ class SpareCopy(saving.Backup):
         return output
 
     def _observer(self, command: Sequence[str]) -> saving.Observer:
-        if command[0] == "rsync":
-            return stalls.Watch(self._machine, "rsync", self._spare_work).observe
-        what = "the search for changes" if command[0] == "find" else "the dump of a database"
-        return stalls.Watch(self._machine, what).observe
+        if command[0] != "rsync":
+            what = "the search for changes" if command[0] == "find" else "the dump of a database"
+            activity.note(f"{self._progress()}; waiting for {what}")
+            return stalls.Watch(self._machine, what).observe
+        watch = stalls.Watch(self._machine, "rsync", self._spare_work)
+
+        def observe(pid: int) -> None:
+            watch.observe(pid)
+            self._note_bytes_sent(pid)
+
+        return observe
+
+    def _note_bytes_sent(self, pid: int) -> None:
+        """The sending rsync writes little else than its stream to ssh."""
+        written = re.search(r"(?m)^wchar: (\d+)", self._machine.files.text(f"/proc/{pid}/io"))
+        if written:  # the process may have ended
+            self._bytes_sent[pid] = int(written[1])
+        activity.note(self._progress())
+
+    def _progress(self) -> str:
+        """The total is unknown, because rsync finds the changes while it sends them."""
+        return f"{space.format_size(sum(self._bytes_sent.values()))} sent to the spare"
 
     def _dump_failure(self, database: DatabaseDump) -> tuple[str, str]:
         return "no copy was made", "fix the cause"
