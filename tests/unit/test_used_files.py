@@ -346,11 +346,11 @@ def test_standby_needs_the_files_of_packages(pair, version, remedy):
 HELPER = "/usr/lib/postfix/helper"
 
 
-def with_helper(pair):
+def with_helper(pair, *more):
     """The package of an open file has a program that runs only for moments, and a manual."""
     pair.bob.start("postfix", reads=[PLUGIN])
     for node in pair.bob, pair.alice:
-        paths = [PLUGIN, HELPER, "/usr/share/man/helper.8"]
+        paths = [PLUGIN, HELPER, "/usr/share/man/helper.8", *more]
         node.put("/var/lib/dpkg/info/postfix-pcre.list", "\n".join(paths))
         for path in paths:
             node.put(path)
@@ -377,6 +377,15 @@ def test_changed_program_counts_unless_both_nodes_have_the_change(pair, monkeypa
     assert text.startswith(f"alice has another version of {HELPER}")
     pair.bob.put(HELPER, "patched")
     assert not pair.findings()
+
+
+def test_packaged_setting_that_is_read_only_at_a_start_is_compared(pair, monkeypatch):
+    setting = "/usr/share/postfix/modules.conf"
+    with_helper(pair, setting)
+    monkeypatch.setattr(PackageDatabase, "is_modified", lambda _, path, status: status.st_size > 0)
+    pair.alice.put(setting, "garbled")
+    [text] = pair.texts()
+    assert text.startswith(f"alice has another version of {setting}")
 
 
 def test_program_that_both_nodes_lack_is_not_needed(pair):

@@ -21,6 +21,7 @@ class OwnDisks:
     def __init__(self, machine: Machine, cib: Cib) -> None:
         self._machine = machine
         self._table = mounts.mounts(machine)
+        self._direct_directories: dict[str, bool] = {}
         named = [*contents.directories(machine), *_mount_points(cib)]
         resolved = [self.resolve(path) for path in named if os.path.isabs(path)]
         self._moving = [*filter(None, resolved), *self._table.barriers]
@@ -41,6 +42,13 @@ class OwnDisks:
         except errors.Failed:
             return ""
         return real if self._is_harmless(self._table.find(real)) else ""
+
+    def is_direct(self, path: str) -> bool:
+        """Return True if neither a link nor a file server lies on the way to a path."""
+        directory = os.path.dirname(path)
+        if directory not in self._direct_directories:
+            self._direct_directories[directory] = self.resolve(directory) == directory
+        return self._direct_directories[directory] and self._is_harmless(self._table.find(path))
 
     def _read_link(self, path: str) -> str:
         return os.readlink(self._machine.root + path)

@@ -3,7 +3,7 @@
 
 It may lie on the mail disk or a file server, be a log or a temporary file, belong to the operating
 system, or be copied by config-sync. Any other file must be the same on the standby; a package's
-file must be undamaged there, and so must that package's other programs. The standby cannot know
+file must be undamaged there, and so must that package's other files. The standby cannot know
 these files, so `mailha check` asks it about them.
 
 The rules are silent about what the administrator has left to one node, and about differences
@@ -210,7 +210,7 @@ def answer(
 def _damaged_programs(
     machine: Machine, cib: Cib, database: PackageDatabase, packages: set[str]
 ) -> dict[str, UsedFile]:
-    """Return the programs and libraries that are not as these packages have installed them.
+    """Return the files in /usr and /opt that are not as these packages have installed them.
 
     Many are open only for a moment, or only at a start. Raises errors.Failed.
     """
@@ -234,14 +234,13 @@ def _damaged_programs(
 
 
 def _is_damaged(machine: Machine, own: OwnDisks, database: PackageDatabase, path: str) -> bool:
-    # A small system omits manuals and translations.
-    if not is_within(path, ["/usr", "/opt"]) or is_within(path, ["/usr/share"]):
+    # Manuals and translations count as generated, so a small system may omit them.
+    if not is_within(path, ["/usr", "/opt"]) or places.is_generated(path):
         return False
-    real = own.resolve(path)
-    if not real or places.is_generated(path):
+    if not own.is_direct(path):
         return False
     try:
-        return real == path and database.is_modified(path, os.lstat(machine.root + path))
+        return database.is_modified(path, os.lstat(machine.root + path))
     except (FileNotFoundError, NotADirectoryError):
         return True
 
