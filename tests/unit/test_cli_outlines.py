@@ -18,11 +18,11 @@ def test_stored_outlines_are_those_of_the_parsers():
 @pytest.mark.parametrize("command", COMMANDS)
 def test_help_from_an_outline_is_that_of_the_parser(command):
     real = main.parser([command])[0]
-    verbs = real.find_subparser([command]).subparsers_by_name
+    verbs = main.find_subparser(real, [command]).subparsers_by_name
     for words in [[command], *([command, verb] for verb in verbs.keys())]:
         outlined = main.parser(words, is_outline=True)[0]
-        expected = real.find_subparser(words).format_help()
-        assert outlined.find_subparser(words).format_help() == expected
+        expected = main.find_subparser(real, words).format_help()
+        assert main.find_subparser(outlined, words).format_help() == expected
     outlined = main.parser([command], is_outline=True)[1][command]
     assert list(outlined.subparsers_by_name) == list(verbs)
 

@@ -143,5 +143,5 @@ def test_documented_command_is_accepted_by_the_parser(command: str) -> None:
     words = shlex.split(command)
     try:
         main.parser(words)[0].parse_args(words)
-    except main._UsageError as error:
-        assert re.search("is missing|expected", str(error)), error
+    except main.UsageError as error:
+        assert re.search("are required|expected", str(error)), error

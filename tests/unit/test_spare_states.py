@@ -478,8 +478,8 @@ def test_pair_that_boots_asks_its_spare_until_that_has_answered_once():
         ("30", "did you mean 'mailha spare --interval 30'?"),
         ("'' --yes", "cannot be empty"),
         ("--pair-is-gone --from ''", "cannot be empty"),
-        ("--interval 15m", "--interval MINUTES must be a whole number without a unit"),
-        ("--pair-is-gone --address 192.0.2.8/24", "an IPv4 address without a prefix"),
+        ("--interval 15m", "argument --interval: invalid int value: '15m'"),
+        ("--pair-is-gone --address 192.0.2.8/24", "invalid IPv4Address value"),
         ("--undo --ignore pair-serves", "--undo takes only only-copy"),
     ],
 )

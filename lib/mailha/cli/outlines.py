@@ -13,6 +13,8 @@ import json
 import os
 from typing import Any, Collection, Dict
 
+from mailha.console.command_line import Group, Parser, Verbs
+
 FILE = os.path.join(os.path.dirname(os.path.dirname(__file__)), "metadata", "commands.json")
 
 Outline = Dict[str, Any]
@@ -25,12 +27,12 @@ def read(module: str) -> Outline:
     return outline
 
 
-def describe(parser: argparse.ArgumentParser) -> Outline:
+def describe(parser: Parser) -> Outline:
     """Return the outline of a parser."""
     arguments = []
-    for action in parser._actions:
-        if isinstance(action, argparse._SubParsersAction):
-            arguments.append(_describe_verbs(action))
+    for action in parser.arguments:
+        if parser.verbs and action is parser.verbs.action:
+            arguments.append(_describe_verbs(parser.verbs))
         elif action.dest != "help":
             arguments.append(_describe_argument(parser, action))
     return {
@@ -38,19 +40,19 @@ def describe(parser: argparse.ArgumentParser) -> Outline:
         "description": parser.description,
         "epilog": parser.epilog,
         "keeps_lines": parser.formatter_class is argparse.RawDescriptionHelpFormatter,
+        "groups": [[group.is_exclusive, group.settings] for group in parser.groups],
         "arguments": arguments,
     }
 
 
-def _describe_verbs(action: argparse._SubParsersAction[Any]) -> Outline:
-    purposes = {choice.dest: choice.help for choice in action._choices_actions}
-    verbs = {}
-    for name, parser in action.choices.items():
-        verbs[name] = {"purpose": purposes.get(name), **describe(parser)}
-    return {"metavar": action.metavar, "verbs": verbs}
+def _describe_verbs(verbs: Verbs) -> Outline:
+    by_name = {}
+    for name, parser in verbs.action.choices.items():
+        by_name[name] = {"purpose": verbs.purposes[name], **describe(parser)}
+    return {"metavar": verbs.action.metavar, "verbs": by_name}
 
 
-def _describe_argument(parser: argparse.ArgumentParser, action: argparse.Action) -> Outline:
+def _describe_argument(parser: Parser, action: argparse.Action) -> Outline:
     settings: dict[str, object] = {
         "nargs": action.nargs,
         "metavar": action.metavar,
@@ -68,16 +70,13 @@ def _describe_argument(parser: argparse.ArgumentParser, action: argparse.Action)
         "names": action.option_strings or [action.dest],
         "settings": {name: value for name, value in settings.items() if value is not None},
     }
-    for number, alternatives in enumerate(parser._mutually_exclusive_groups):
-        if action in alternatives._group_actions:
-            argument["alternatives"] = [number, alternatives.required]
-    for section in parser._action_groups[2:]:  # the first two are argparse's own
-        if action in section._group_actions:
-            argument["section"] = [section.title, section.description]
+    for number, group in enumerate(parser.groups):
+        if action in group.arguments:
+            argument["group"] = number
     return argument
 
 
-def declare(parser: argparse.ArgumentParser, outline: Outline, words: Collection[str]) -> None:
+def declare(parser: Parser, outline: Outline, words: Collection[str]) -> None:
     """Give a parser the texts and the arguments of an outline.
 
     words: the command line. An internal verb, which has no purpose, is added only if it is there.
@@ -87,30 +86,23 @@ def declare(parser: argparse.ArgumentParser, outline: Outline, words: Collection
     parser.epilog = outline["epilog"]
     if outline["keeps_lines"]:
         parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    groups: dict[object, argparse._ArgumentGroup] = {}
+    groups: list[Group] = []
+    for is_exclusive, settings in outline["groups"]:
+        if is_exclusive:
+            groups.append(parser.add_mutually_exclusive_group(**settings))
+        else:
+            groups.append(parser.add_section(**settings))
     for argument in outline["arguments"]:
-        container: argparse._ActionsContainer = parser
         if "verbs" in argument:
             _declare_verbs(parser, argument, words)
             continue
-        if "alternatives" in argument:
-            number, is_required = argument["alternatives"]
-            if number not in groups:
-                groups[number] = parser.add_mutually_exclusive_group(required=is_required)
-            container = groups[number]
-        elif "section" in argument:
-            title, description = argument["section"]
-            if title not in groups:
-                groups[title] = parser.add_argument_group(title, description)
-            container = groups[title]
+        container = groups[argument["group"]] if "group" in argument else parser
         action = container.add_argument(*argument["names"], **argument["settings"])
         if action.help == argparse.SUPPRESS:
             action.help = argparse.SUPPRESS  # argparse tests for this very object
 
 
-def _declare_verbs(
-    parser: argparse.ArgumentParser, argument: Outline, words: Collection[str]
-) -> None:
+def _declare_verbs(parser: Parser, argument: Outline, words: Collection[str]) -> None:
     verbs = parser.add_subparsers(metavar=argument["metavar"], required=True)
     for name, verb in argument["verbs"].items():
         if verb["purpose"]:

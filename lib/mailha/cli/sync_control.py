@@ -9,11 +9,11 @@ seen.
 from __future__ import annotations
 
 import argparse
-from argparse import _SubParsersAction
 
 from mailha.cli import sync_resource
 from mailha.common import errors
 from mailha.common.errors import printable
+from mailha.console.command_line import Verbs
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.services import contents
@@ -31,7 +31,7 @@ DEFAULT_PUSH_TIMEOUT = 600.0
 MAX_PATHS_SHOWN = 20
 
 
-def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
+def declare(verbs: Verbs) -> None:
     """Add the verbs."""
     push = verbs.add_parser(
         "push", help="compare all files with every peer now, and send the differences",

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import argparse
 import os
-from argparse import _SubParsersAction
 from collections import Counter
 from typing import Mapping
 
@@ -13,6 +12,7 @@ from mailha.cli import sync_resource
 from mailha.cli.sync_status import WITHHELD_HEADING, describe
 from mailha.common import errors
 from mailha.common.errors import printable
+from mailha.console.command_line import Verbs
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import diff, settings
@@ -37,7 +37,7 @@ ACTION_DESCRIPTIONS = {
     "withheld": "contains the peer's name or address, and stays; copy the correct version by hand"}
 
 
-def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
+def declare(verbs: Verbs) -> None:
     """Add the verb."""
     parser = verbs.add_parser("diff", help="show which files differ on a peer, and why a file is "
                               "not sent", description=DESCRIPTION)
@@ -45,7 +45,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
                         help="a file or directory (default: all replicated files)")
     parser.add_argument("--peer", metavar="NODE", help="compare with this peer only")
     sync_resource.add_option(parser)
-    group = parser.add_argument_group(
+    group = parser.add_section(
         "before the first start", "Show which files a new resource with these parameters would "
         "send, and why it would not send the others. Nothing is changed.")
     group.add_argument("--profile", choices=[*sorted(PROFILES), SITE, NONE], metavar="PROFILE",

@@ -10,11 +10,11 @@ from __future__ import annotations
 import argparse
 import os
 import shlex
-from argparse import _SubParsersAction
 
 from mailha.cli import sync_resource
 from mailha.common import errors
 from mailha.common.errors import printable
+from mailha.console.command_line import Verbs
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.peering import peers
@@ -22,7 +22,7 @@ from mailha.sync import hooks, kept, restoring
 from mailha.sync.kept import NEEDS_REVIEW, format_time
 
 
-def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
+def declare(verbs: Verbs) -> None:
     """Add the verbs."""
     kept_parser = verbs.add_parser(
         "kept", help="list the kept copies of overwritten or deleted files",

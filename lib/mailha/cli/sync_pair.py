@@ -4,9 +4,9 @@
 from __future__ import annotations
 
 import argparse
-from argparse import _SubParsersAction
 
 from mailha.common import errors, text_files
+from mailha.console.command_line import Verbs
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.peering import peers
@@ -20,7 +20,7 @@ key or password, and configures both nodes. If you cannot log in, run --offer on
 the printed line to --accept on the other node. After you replace a node, pair it again."""
 
 
-def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
+def declare(verbs: Verbs) -> None:
     """Add the verb."""
     parser = verbs.add_parser("pair", help="exchange the replication keys with another node",
                               description=DESCRIPTION)

@@ -11,13 +11,13 @@ from __future__ import annotations
 import argparse
 import json
 import time
-from argparse import _SubParsersAction
 from typing import Any, Mapping
 
 import mailha
 from mailha.cli import sync_resource
 from mailha.cluster import update_labels
 from mailha.common import errors
+from mailha.console.command_line import Verbs
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.peering import peers
@@ -44,7 +44,7 @@ files."""
 WITHHELD_HEADING = "withheld, because it identifies this node; maintain it by hand on each node"
 
 
-def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
+def declare(verbs: Verbs) -> None:
     """Add the verb."""
     parser = verbs.add_parser("status", help="show the state of each peer, and the withheld files",
                               description=DESCRIPTION)
