@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Text files are read the same with any encoding and line ending that an editor may use."""
+"""Text files are read the same with a byte order mark or CRLF."""
 
 from __future__ import annotations
 
@@ -17,12 +17,8 @@ from mailha.fencing import fence_ipmi, request, secrets
 
 FORMS = {
     "crlf": lambda text: text.replace("\n", "\r\n").encode(),
-    "cr": lambda text: text.replace("\n", "\r").encode(),
     "bom": lambda text: text.encode("utf-8-sig"),
-    "concatenated": lambda text: b"".join(line.encode("utf-8-sig")
-                                          for line in text.splitlines(keepends=True)),
-    "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
-    "utf-16-be": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be")}
+    "bom and crlf": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig")}
 
 PASSWORDS = ['"s3cret"', "s3 # cret", "'s3crét' #"]
 
@@ -85,6 +81,28 @@ def test_latin_1_matters_in_an_answer_and_not_in_a_comment(tmp_path):
     path.write_bytes("other: bob\nbmc-password: crét\n".encode("latin-1"))
     with pytest.raises(errors.Failed, match="line 2 .* is not in UTF-8"):
         questions.load(path)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_answers_in_utf_16_are_read(tmp_path, encoding):
+    text = "\ufeffother: bob\r\nbmc-password: crét\r\n"
+    (tmp_path / "answers").write_bytes(text.encode(encoding))
+    assert questions.load(tmp_path / "answers") == {"other": "bob", "bmc-password": "crét"}
+
+
+@pytest.mark.parametrize("read", [secrets.from_file, check._read])
+def test_other_files_in_utf_16_get_a_message_about_the_encoding(tmp_path, read):
+    path = tmp_path / "file"
+    path.write_bytes("text\r\n".encode("utf-16"))
+    path.chmod(0o600)
+    with pytest.raises(errors.MailhaError, match="UTF-8"):
+        read(str(path))
+
+
+def test_byte_order_mark_of_an_appended_file_is_named(tmp_path):
+    (tmp_path / "answers").write_bytes(b"other: bob\n" + codecs.BOM_UTF8 + b"disk: /dev/san\n")
+    with pytest.raises(errors.Failed, match="line 2 .* byte order mark"):
+        questions.load(tmp_path / "answers")
 
 
 def test_an_endless_file_is_not_read_whole():

@@ -16,3 +16,8 @@ def files_with(pattern):
 
 def test_no_private_name_of_argparse_is_used():
     assert files_with(r"argparse(\.| import )_|parser\._[a-z]") == set()
+
+
+def test_only_the_two_promised_places_read_utf_16():
+    readers = {"common/text_files.py", "console/questions.py", "prove/reading.py"}
+    assert files_with(r"utf.16") == readers

@@ -55,7 +55,7 @@ def other_nodes(machine: Machine) -> list[str]:
     with contextlib.suppress(errors.Failed):
         if paired := peers.peers(machine):
             return [peer.node for peer in paired]
-    nodes = quorum.parse_partial(machine.files.edited_text(COROSYNC)).nodes
+    nodes = quorum.parse_partial(machine.files.text(COROSYNC)).nodes
     local = own_name().partition(".")[0].lower()
     return [node for node in nodes if node.partition(".")[0].lower() != local]
 

@@ -395,7 +395,7 @@ def file_digests(here: Inspection) -> dict[str, str]:
 
 def _own_names(machine: Machine, node: str) -> list[str]:
     """Return this node's name and fixed addresses, which may legitimately differ in its files."""
-    corosync = machine.files.edited_text(stonith.COROSYNC)
+    corosync = machine.files.text(stonith.COROSYNC)
     for section in re.findall(r"\bnode\s*\{([^}]*)\}", corosync):
         values = dict(re.findall(r"^\s*(\w+):\s*(\S+)", section, re.MULTILINE))
         if values.get("name", "").lower() == node.lower():

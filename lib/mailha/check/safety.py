@@ -269,7 +269,7 @@ def _situation(machine: Machine, cib: Cib, timeout: float, wait: float = probes.
     cib = cib.on(here)
     status = probes.status_after_probes(machine, timeout, wait if mail_servers(cib) else 0)
     return Situation(here, cib, status, {},
-                     corosync=machine.files.edited_text(stonith.COROSYNC),
+                     corosync=machine.files.text(stonith.COROSYNC),
                      tested_devices=machine.files.edited_text(TESTED_DEVICES),
                      routed=read_routed(machine, cib, status),
                      pause=monitor_pause.read(machine),
@@ -415,5 +415,5 @@ def _without_cluster(machine: Machine, supplied: list[Facts]) -> SafetyReport:
     if facts.sbd:
         findings += watchdog.find_unused_sbd(
             watchdog.stored_cib(machine), facts.node, facts.sbd,
-            quorum.parse_partial(machine.files.edited_text(stonith.COROSYNC)).two_node)
+            quorum.parse_partial(machine.files.text(stonith.COROSYNC)).two_node)
     return SafetyReport(facts.node, findings, list(situation.facts)[1:], facts.unknown)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from mailha.cluster import watchdog
 from mailha.cluster.watchdog import SbdSettings
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.node.disks import read_sys_file
 from mailha.node.machine import Machine
 
@@ -73,7 +73,7 @@ def is_running(machine: Machine) -> bool:
 def _read_header(machine: Machine, facts: SbdFacts) -> None:
     """Add the timeouts from the first disk. One is enough: sbd refuses disks that differ."""
     dump = machine.children.run(["sbd", "-d", facts.disks[0], "dump"], timeout=TIMEOUT).stdout
-    timeouts = dict(re.findall(r"Timeout \((\w+)\) *: (\d+)", text_files.decode(dump)))
+    timeouts = dict(re.findall(r"Timeout \((\w+)\) *: (\d+)", os.fsdecode(dump)))
     if "watchdog" not in timeouts or "msgwait" not in timeouts:
         raise errors.Failed(f"'sbd -d {facts.disks[0]} dump' does not show the timeouts")
     facts.timeout, facts.message_wait = int(timeouts["watchdog"]), int(timeouts["msgwait"])

@@ -10,13 +10,14 @@ Corosync for the whole timeout without a break.
 
 from __future__ import annotations
 
+import os
 import re
 from datetime import datetime
 from typing import NamedTuple
 
 from mailha.cluster import devices, pacemaker, watchdog
 from mailha.cluster.cib import Cib, CibNode
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 
@@ -165,10 +166,10 @@ class FencedPeers:
     def _all_samples(self, node: CibNode, timeout: float) -> list[MembershipSample]:
         """Take a new sample, and return all samples, oldest first, including mailha-vote's."""
         try:
-            record = text_files.decode(self._machine.files.read(RECORD))
+            record = os.fsdecode(self._machine.files.read(RECORD))
         except (OSError, errors.MailhaError):
             record = ""     # the absence then counts from our first sample
-        members = text_files.decode(pacemaker.run_tool(self._machine, MEMBERS_COMMAND, timeout))
+        members = os.fsdecode(pacemaker.run_tool(self._machine, MEMBERS_COMMAND, timeout))
         self._samples.append((self._uptime(), members))
         recorded = [(float(uptime), line)
                     for uptime, line in re.findall(r"(?m)^(\d+\.\d+) (.*)$", record)]
@@ -213,4 +214,4 @@ class FencedPeers:
                              for name, device in devices.devices(cib).items()
                              if not device.why_unproven}
         return any(target.lower() == node.lower() and device in effective_devices
-                   for target, device in _DEVICE_SUCCEEDED.findall(text_files.decode(log)))
+                   for target, device in _DEVICE_SUCCEEDED.findall(os.fsdecode(log)))

@@ -17,6 +17,7 @@ the group. The file lists the devices of the disks, for a stop that cannot read 
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 from typing import Iterator
 
@@ -29,7 +30,7 @@ from mailha.cluster import (cib, devices, disks, mirrors, pacemaker, power, quor
 from mailha.cluster.absence import FencedPeers
 from mailha.cluster.disks import GuardedDevices
 from mailha.cluster.manual_calls import join_cluster
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
@@ -186,7 +187,7 @@ def _watchdog_warning(call: Call, machine: Machine, configuration: cib.Cib
     if not devices.has_watchdog(configuration, call.node):
         return None
     try:
-        corosync = text_files.decode(machine.files.read(stonith.COROSYNC))
+        corosync = os.fsdecode(machine.files.read(stonith.COROSYNC))
     except (OSError, errors.MailhaError):
         corosync = ""
     sbd = watchdog.read(machine)

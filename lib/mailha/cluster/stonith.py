@@ -17,6 +17,7 @@ middle of the night.
 
 from __future__ import annotations
 
+import os
 import shlex
 from typing import Callable, Mapping, NamedTuple
 
@@ -25,7 +26,7 @@ from mailha.cluster.cib import (Cib, boolean, find, name_in_force, property_comm
                                 property_values, read)
 from mailha.cluster.devices import has_watchdog, powers_off, ways_to_fence, why_not_fenced
 from mailha.cluster.mail_pair import is_mail_pair
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 
@@ -250,7 +251,7 @@ def _watchdog_only_warnings(machine: Machine, cib: Cib) -> list[errors.Degraded]
     if len(cib.members()) != 2:
         return []
     try:
-        quorum_settings = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC)))
+        quorum_settings = quorum.parse_partial(os.fsdecode(machine.files.read(COROSYNC)))
     except FileNotFoundError:
         return []       # a remote node has no Corosync
     except (OSError, errors.MailhaError) as error:

@@ -11,6 +11,7 @@ waits for. The defaults of sbd, Pacemaker and corosync-qdevice are all unsafe fo
 from __future__ import annotations
 
 import math
+import os
 import re
 from typing import NamedTuple
 
@@ -174,7 +175,7 @@ def query_witness_vote(machine: Machine, timeout: float) -> bool:
     """Return True if the witness votes for this node. Raises errors.Failed if the query fails."""
     # Exit code 2 means "no quorum".
     output = machine.children.run(VOTES_COMMAND, timeout=timeout, accept=(0, 2)).stdout
-    return quorum.parse_votes(text_files.decode(output)).has_witness_vote
+    return quorum.parse_votes(os.fsdecode(output)).has_witness_vote
 
 
 def no_vote_finding(corosync: str) -> errors.Degraded:

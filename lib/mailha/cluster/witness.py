@@ -7,10 +7,12 @@ costs the cluster its quorum. If the cluster uses watchdogs, the active node the
 
 from __future__ import annotations
 
+import os
+
 from mailha.cluster import quorum, watchdog
 from mailha.cluster.quorum import QuorumVotes
 from mailha.cluster.stonith import COROSYNC
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 NOT_QUORATE = 2
@@ -40,7 +42,7 @@ def query_votes(machine: Machine, timeout: float) -> QuorumVotes:
     """Return the current votes. Raises errors.Failed."""
     answer = machine.children.run(watchdog.VOTES_COMMAND, timeout=timeout,
                                   accept=(0, 1, NOT_QUORATE))
-    return parse(text_files.decode(answer.stdout))
+    return parse(os.fsdecode(answer.stdout))
 
 
 def no_vote_remedy(corosync: str) -> str:
@@ -70,7 +72,7 @@ def require_spare_vote(machine: Machine, action: str) -> None:
 
     action: the name of that operation, such as "a drill".
     """
-    corosync = machine.files.edited_text(COROSYNC)
+    corosync = machine.files.text(COROSYNC)
     if not quorum.parse_partial(corosync).device_votes:
         return
     votes = query_votes(machine, QUERY_TIMEOUT)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Read hand-edited text files, in whatever format the editor saved them.
+"""Read the text files that a person writes. For the output of a program, use os.fsdecode().
 
-Windows editors add a byte order mark and end lines with CRLF, and PowerShell writes UTF-16. The
-administrator cannot see these differences, so they must not change the meaning of a file.
+Windows editors add a byte order mark and end lines with CRLF. The administrator cannot see these
+differences, so they must not change the meaning of a file.
 """
 
 from __future__ import annotations
@@ -16,29 +16,25 @@ from mailha.common import errors
 MAX_SIZE = 1 << 20
 """Maximum size of a settings file, in bytes."""
 
-_BOMS = re.compile(b"^(?:" + codecs.BOM_UTF8 + b")+", re.MULTILINE)
-"""Matches byte order marks at the start of any line, because a file that was concatenated from
-several files also has them in the middle."""
+UTF_16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 _QUOTED_OR_COMMENT = re.compile(r"""
     (?<![^\s,]) (?: "([^"]*)" | '([^']*)' | “([^”]*)” | ‘([^’]*)’ ) (?![^\s,])
     | (?: ^\#(?!\S) | \s\#(?!\d) ) .*""", re.VERBOSE)
 
 
-def normalize(data: bytes) -> bytes:
-    """Convert UTF-16 to UTF-8, remove byte order marks, and convert line endings to LF."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        data = data.decode("utf-16", "replace").encode()
-    data = re.sub(rb"(?<!\r)\r+\n", b"\n", _BOMS.sub(b"", data))
-    return data if b"\n" in data else data.replace(b"\r", b"\n")
-
-
 def decode(data: bytes, invalid: str = "replace") -> str:
-    """Return the text of a file.
+    """Return the text of a file in UTF-8, without a byte order mark and with LF for CRLF.
 
     invalid: Python's error handler for bytes that are not valid UTF-8.
     """
-    return normalize(data).decode("utf-8", invalid)
+    # The codec "utf-8-sig" is a module, which each monitor would have to load.
+    return data.decode("utf-8", invalid).removeprefix("\ufeff").replace("\r\n", "\n")
+
+
+def from_utf_16(data: bytes) -> bytes:
+    """Convert UTF-16 to UTF-8. The manual promises this for the answers file and for prove."""
+    return data.decode("utf-16", "replace").encode() if data.startswith(UTF_16_MARKS) else data
 
 
 def load(path: str, limit: int = MAX_SIZE) -> bytes:
@@ -111,6 +107,9 @@ def parse_pairs(text: str, title: str) -> Iterator[tuple[int, str, str]]:
     for number, line in enumerate(text.splitlines(), 1):
         if line.strip() not in ("", "---") and not line.lstrip().startswith("#"):   # as in YAML
             match = re.fullmatch(r"\s*([a-z0-9_.@/\\-]+):\s*(.*?)\s*", line, re.IGNORECASE)
+            if match is None and re.search("[\0\ufeff]", line):
+                raise errors.Failed(f"line {number} of {title} has a NUL or a byte order mark",
+                                    remedy="remove it, and save the file as UTF-8")
             if match is None:
                 raise errors.Failed(f"line {number} of {title} is not 'name: answer'",
                                     remedy="correct it")

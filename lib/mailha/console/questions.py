@@ -304,7 +304,8 @@ class Questions:
 
 def load(path: str) -> dict[str, str]:
     """Return the answers in a file. Raises errors.Failed."""
-    return text_files.parse_settings(text_files.load(path), path, "the answers")
+    data = text_files.from_utf_16(text_files.load(path))
+    return text_files.parse_settings(data, path, "the answers")
 
 
 def parse(text: str) -> dict[str, str]:

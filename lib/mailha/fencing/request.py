@@ -66,8 +66,7 @@ def from_lines(content: bytes, options: Iterable[FenceOption]) -> RawOptions:
     """Parse name=value lines. Raises InvalidOption for a syntax error."""
     given = RawOptions()
     names = _by_name(options)
-    for number, line in enumerate(text_files.normalize(content).split(b"\n"), 1):
-        text = line.decode("utf-8", "surrogateescape")
+    for number, text in enumerate(text_files.decode(content, "surrogateescape").split("\n"), 1):
         text = text[:-1] if text.endswith("\r") else text
         if not text.strip() or text.lstrip().startswith("#"):
             continue

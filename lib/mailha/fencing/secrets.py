@@ -106,7 +106,7 @@ def from_file(path: str) -> str:
             raise FencingFailed(f"{source} has mode {stat.S_IMODE(info.st_mode):04o}, so other "
                                 "users can read or write it",
                                 remedy=f"chmod 0600 {shlex.quote(path)}, and change the password")
-        content = os.read(descriptor, 4 * MAX_PASSWORD)      # enough for UTF-16 with its line end
+        content = os.read(descriptor, 4 * MAX_PASSWORD)      # with room for the line ends
     except OSError as error:
         raise FencingFailed(f"cannot read {source}: {error.strerror}") from None
     finally:
@@ -121,11 +121,12 @@ def _parse_password(content: bytes, message_start: str) -> str:
 
     message_start: how an error message begins, such as "the password file X contains".
     """
-    line = text_files.normalize(content).rstrip(b"\r\n")
+    line = text_files.decode(content, "surrogateescape").rstrip("\r\n")
     if not line:
         raise FencingFailed(f"{message_start} no password")
-    if len(line) > MAX_PASSWORD:
+    if len(line.encode("utf-8", "surrogateescape")) > MAX_PASSWORD:
         raise FencingFailed(f"{message_start} more than {MAX_PASSWORD} bytes, expected a password")
-    if b"\n" in line or b"\r" in line or b"\0" in line:
-        raise FencingFailed(f"{message_start} more than one line or a NUL, expected a password")
-    return line.decode("utf-8", "surrogateescape")
+    if "\n" in line or "\r" in line or "\0" in line:
+        raise FencingFailed(f"{message_start} more than one line or a NUL, expected a password",
+                            remedy="save the password as one line in UTF-8")
+    return line

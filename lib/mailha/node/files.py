@@ -73,7 +73,7 @@ class Files:
             return ""
 
     def edited_text(self, path: str) -> str:
-        """Like text(), for a file that any editor may have saved; see mailha.common.text_files."""
+        """Like text(), for a file that a person writes; see mailha.common.text_files."""
         return text_files.decode(os.fsencode(self.text(path)))
 
     def write_atomic(self, path: str, data: bytes, mode: int = 0o644) -> None:

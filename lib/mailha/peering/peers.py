@@ -167,7 +167,8 @@ class PairingOffer(NamedTuple):
             record = json.loads(line.strip())
         except ValueError:
             raise errors.Failed("the input is not an offer from 'mailha sync pair'",
-                                remedy="copy the whole line that '--offer' printed") from None
+                                remedy="copy the whole line that '--offer' printed, and "
+                                       "save it as UTF-8") from None
         if not isinstance(record, dict) or record.get("mailha-pair") != FORMAT:
             raise errors.Failed("the input is not an offer from this release of mailha",
                                 remedy="install the same release of mailha on both nodes")

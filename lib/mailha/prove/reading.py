@@ -40,7 +40,7 @@ _CRMSH_SETTINGS = "[core]\ncheck_frequency = never\n"
 Even with --force, crmsh 5.1 refuses a watchdog timeout unless sbd runs here.
 """
 
-_BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_BYTE_ORDER_MARKS = (codecs.BOM_UTF8, *text_files.UTF_16_MARKS)
 _SHELL_SCRIPT = re.compile(r"\A#!|^\s*(sudo\s+)?(/\S*/)?(pcs|crm)\s", re.MULTILINE)
 """Matches a shell script that builds a cluster."""
 
@@ -102,7 +102,7 @@ def read_cluster(children: Children, paths: Sequence[str], corosync: str | None
             if corosync:
                 raise
         else:
-            settings = quorum.parse(text_files.decode(data))
+            settings = quorum.parse(text_files.decode(text_files.from_utf_16(data)))
     if paths:
         return read(children, *paths), settings
     cib = read_running(children)
@@ -120,7 +120,8 @@ def read(children: Children, *paths: str) -> Draft:
     warnings: list[str] = []
     for path in paths:
         raw = _load(path)
-        data = text_files.normalize(raw)
+        data = text_files.decode(text_files.from_utf_16(raw), "surrogateescape").encode(
+            "utf-8", "surrogateescape")
         if not data.strip():
             raise errors.Failed(f"{path} is empty")
         if data.lstrip().startswith(b"<"):

@@ -326,7 +326,7 @@ def follow(machine: Machine, show: Reporter, started: TaskRecord | None = None) 
             if not progress.is_needless(line):
                 show(line)
         lines_shown = len(lines)
-        activity.note(machine.files.edited_text(NOTE) if is_running else "")
+        activity.note(machine.files.text(NOTE) if is_running else "")
         if not is_running:
             break
         machine.clock.sleep(POLL)

@@ -96,7 +96,7 @@ def _is_stopping(machine: Machine, node: str) -> bool:
 
 def _nodes(machine: Machine) -> list[str]:
     """Return the addresses of the nodes, whose probes need a true answer."""
-    links = re.findall(r"(?m)^\s*ring\d_addr\s*:\s*(\S+)", machine.files.edited_text(COROSYNC))
+    links = re.findall(r"(?m)^\s*ring\d_addr\s*:\s*(\S+)", machine.files.text(COROSYNC))
     return sorted(set(map(canonical, links)) - {""})
 
 

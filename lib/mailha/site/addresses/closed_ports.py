@@ -73,7 +73,7 @@ def parse(text: str) -> dict[str, list[str]]:
                 raise ValueError(port)
         except ValueError:
             raise errors.Failed(f"line {number} of {FILE} is invalid", remedy="write one port, "
-                                "and then any addresses or networks") from None
+                                "and then any addresses or networks, in UTF-8") from None
         allowed.setdefault(port if port == EVERY_PORT else str(int(port)), []).extend(networks)
     return allowed
 

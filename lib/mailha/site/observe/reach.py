@@ -111,7 +111,7 @@ def banned_nodes(machine: Machine) -> list[str]:
         bans = machine.children.run(["fail2ban-client", "banned"], timeout=QUERY_TIMEOUT).stdout
     except errors.Failed:  # before 0.11.2 there is no such command
         return []
-    text = machine.files.edited_text(COROSYNC) + machine.files.edited_text(TRUSTED_TABLE)
+    text = machine.files.text(COROSYNC) + machine.files.text(TRUSTED_TABLE)
     nodes = set(map(canonical, re.split(r"[\s/]", text))) - {""}
     return sorted(address for address in nodes if f"'{address}'".encode() in bans)
 

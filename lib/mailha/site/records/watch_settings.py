@@ -80,7 +80,7 @@ def parse(data: bytes) -> tuple[WatchSettings, list[errors.Failed]]:
     An invalid line is skipped, so that the other settings can still send the alert about it.
     """
     values, mistakes = {}, []
-    for number, line in enumerate(text_files.normalize(data).split(b"\n"), 1):
+    for number, line in enumerate(data.splitlines(), 1):
         try:
             values.update({name.lower(): value
                            for name, value in text_files.parse_settings(line, FILE, FILE).items()})

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Collection, Iterator, Sequence
 
 from mailha.check.companions import ONE_NODE_FILE
@@ -181,7 +182,8 @@ def _short_name(node: str) -> str:
 
 def _exceptions_to_what_moves(answers: dict[str, str], node: Node) -> Iterator[str]:
     """Yield the names of the answers that only a converted pair can apply."""
-    staying = text_files.parse_list((node.read(ONE_NODE_FILE) or "").lower())
+    text = text_files.decode(os.fsencode(node.read(ONE_NODE_FILE) or ""))
+    staying = text_files.parse_list(text.lower())
     for name, answer in answers.items():
         if name in (inventory_screen.MACHINE, inventory_screen.MOVE):
             if answer not in ("", inventory_screen.NOTHING):
