@@ -89,6 +89,9 @@ class FakeLock:
     def __init__(self, files: FakeFiles, path: str) -> None:
         self._files, self._path = files, path
 
+    __enter__ = node_files.FileLock.__enter__
+    __exit__ = node_files.FileLock.__exit__
+
     def release(self) -> None:
         self._files.locked.discard(self._path)
 

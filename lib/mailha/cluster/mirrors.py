@@ -20,7 +20,7 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import started_after
 from mailha.cluster.drbd_rules import Copy, Newest
 from mailha.common import errors
-from mailha.node import drbd
+from mailha.node import drbd, files
 from mailha.node.machine import Machine
 
 AGENT = "ocf:linbit:drbd"
@@ -86,13 +86,9 @@ def promoted_role(configuration: Cib) -> str:
 def locked(machine: Machine, resource: str) -> Iterator[None]:
     """Lock the constraint against other local processes. Raises errors.Failed if it is locked."""
     machine.files.make_directory(LOCK_DIRECTORY, 0o700)
-    lock = machine.files.lock(f"{LOCK_DIRECTORY}/mailha-{resource}")
-    if lock is None:
-        raise errors.Failed("another process is changing the constraint")
-    try:
+    with files.locked(machine, f"{LOCK_DIRECTORY}/mailha-{resource}", 0,
+                      lambda: errors.Failed("another process is changing the constraint")):
         yield
-    finally:
-        lock.release()
 
 
 def add_constraint(machine: Machine, configuration: Cib, resource: str, node: str,

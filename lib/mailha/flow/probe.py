@@ -20,7 +20,7 @@ from mailha.flow.result import (ADDRESS, CRITICAL, FILTER, INCOMING, KINDS, LOGI
                                 OUTGOING, OUTSIDE, POLICY, QUEUE, RELAY, RESOLVER, SENDING, SMTP,
                                 SUBMISSION, TABLE, UNKNOWN, WARNING, LogSummary, Outcome,
                                 ProbeResult)
-from mailha.node import documents, sockets
+from mailha.node import documents, files, sockets
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.products.postfix import instances as postfix
@@ -69,13 +69,9 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
     Raises errors.Failed.
     """
     machine.files.make_directory(watch_settings.RUN_DIRECTORY)
-    deadline = machine.clock.monotonic() + PROBE_TIMEOUT + 5
-    while (lock := machine.files.lock(LOCK)) is None:
-        if machine.clock.monotonic() > deadline:
-            raise errors.Failed("timed out waiting for another probe",
-                                remedy="'systemctl status mailha-watch' shows the running probe")
-        machine.clock.sleep(0.2)
-    try:
+    with files.locked(machine, LOCK, PROBE_TIMEOUT + 5, lambda: errors.Failed(
+            "timed out waiting for another probe",
+            remedy="'systemctl status mailha-watch' shows the running probe")):
         last = result.read(machine) or ProbeResult(0.0)
         probe = _Probe(machine, service, settings, last.successor(machine.clock.wall()), by_hand)
         try:
@@ -89,8 +85,6 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
         current.count_failures(last)
         documents.write(machine, result.FILE, current)
         return current
-    finally:
-        lock.release()
 
 
 def _unfinished_outcome(service: MailService, error: ChildFailed) -> Outcome:

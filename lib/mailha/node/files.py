@@ -12,10 +12,13 @@ import fcntl
 import os
 import stat
 import struct
-from typing import Iterable
+from typing import TYPE_CHECKING, Callable, Iterable
 
 from mailha.common import errors, text_files
 from mailha.node import labels
+
+if TYPE_CHECKING:
+    from mailha.node.machine import Machine
 
 _REMEDIES = {errno.ENOSPC: "free space on that file system",
              errno.EDQUOT: "raise the quota or free space",
@@ -32,6 +35,7 @@ _SMALL_FILE = 64 << 10
 _FLOCK = struct.Struct("hhqqi")     # struct flock with 64-bit offsets
 _WRITE_LOCK = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 _NO_LOCKS = (errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP)
+_LOCK_POLL_INTERVAL = 0.05
 
 
 class Files:
@@ -208,16 +212,37 @@ class Files:
 
 
 class FileLock:
-    """A lock that this process holds."""
+    """A lock that this process holds. A with statement releases it."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, *exception: object) -> None:
+        self.release()
 
     def release(self) -> None:
         """Release the lock. A second call does nothing."""
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1
+
+
+def locked(machine: Machine, path: str, timeout: float, busy: Callable[[], errors.Failed]
+           ) -> FileLock:
+    """Wait for the lock on a file, and return it; see Files.lock(). Raises errors.Failed.
+
+    timeout: 0 for a single attempt.
+    busy: returns the error to raise if another process still holds the lock then.
+    """
+    deadline = machine.clock.monotonic() + timeout
+    while (lock := machine.files.lock(path)) is None:
+        if machine.clock.monotonic() >= deadline:
+            raise busy()
+        machine.clock.sleep(_LOCK_POLL_INTERVAL)
+    return lock
 
 
 def write_atomic(path: str, data: bytes, mode: int = 0o644) -> None:

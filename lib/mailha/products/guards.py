@@ -167,14 +167,11 @@ def install(machine: Machine, resource: ManagedResource, services: str | None) -
     """
     units = resource.product.units_of(machine, _services(resource, services), SYSTEMD_TIMEOUT,
                                       resource)
-    lock = records.lock(machine, resource.name, LOCK_TIMEOUT)
-    try:
+    with records.lock(machine, resource.name, LOCK_TIMEOUT):
         for unit in units.values():
             _refuse_other_owner(machine, resource, unit.name)
         guarded = [GuardedUnit(unit, guards.owner(machine, unit.name)) for unit in units.values()]
         _write(machine, resource, units)
-    finally:
-        lock.release()
     return guarded
 
 

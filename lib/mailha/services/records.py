@@ -22,7 +22,7 @@ from mailha.agent.declaration import Call
 from mailha.cluster import renames
 from mailha.common import errors
 from mailha.node.cgroups import default_path
-from mailha.node.files import FileLock, pack, resource_path, unpack
+from mailha.node.files import FileLock, locked, pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.services.service import Group, Listening, Service
 
@@ -31,7 +31,6 @@ DIRECTORY = "/run/mailha/active"
 LOCK_DIRECTORY = "/run/mailha/lock"
 PRODUCT_LOCK_DIRECTORY = "/run/mailha/lock-of-all"
 STOP_REQUEST_DIRECTORY = "/run/mailha/stop-wanted"
-LOCK_POLL_INTERVAL = 0.1
 
 
 # The record of an active group
@@ -329,16 +328,9 @@ def _lock_file(machine: Machine, path: str, timeout: float, holder: str) -> File
     holder: a description of the lock's holder, for the error message.
     """
     machine.files.make_directory(path.rpartition("/")[0], 0o755)
-    deadline = machine.clock.monotonic() + timeout
-    while True:
-        lock = machine.files.lock(path)
-        if lock is not None:
-            return lock
-        if machine.clock.monotonic() >= deadline:
-            raise Busy(f"{holder} has been running on this node for {timeout:.0f} s",
-                       remedy="wait until it has finished; 'lslocks' shows the process that holds "
-                              f"{path}")
-        machine.clock.sleep(LOCK_POLL_INTERVAL)
+    return locked(machine, path, timeout, lambda: Busy(
+        f"{holder} has been running on this node for {timeout:.0f} s",
+        remedy=f"wait until it has finished; 'lslocks' shows the process that holds {path}"))
 
 
 def request_stop(machine: Machine, resource: str) -> None:

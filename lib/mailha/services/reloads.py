@@ -40,12 +40,9 @@ def follow(server: MailServer, group: Group, states: list[Health]) -> Group:
 
 def _record(machine: Machine, group: Group) -> None:
     """Replace the record. It lets the units start, so it must not return after a stop."""
-    lock = records.lock(machine, group.resource, timeout=0)
-    try:
+    with records.lock(machine, group.resource, timeout=0):
         if records.is_active(machine, group.resource):
             records.write(machine, group)
-    finally:
-        lock.release()
 
 
 def _lacks_socket(machine: Machine, state: Health) -> bool:

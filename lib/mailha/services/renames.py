@@ -52,8 +52,7 @@ def _inherit_from(call: Call, machine: Machine, owner: str, wanted: Group) -> No
     # Nothing else would stop a service that the administrator has also taken off the list.
     takes_all = "services" in call.parameters and renames.is_only_one_of_its_agent(call, machine)
     # The lock keeps out a stop under the old name, and the probe of another heir.
-    lock = records.lock(machine, owner, call.time_left() / 4)
-    try:
+    with records.lock(machine, owner, call.time_left() / 4):
         former = records.read(machine, owner)
         if former is None:
             return
@@ -68,8 +67,6 @@ def _inherit_from(call: Call, machine: Machine, owner: str, wanted: Group) -> No
             records.write(machine, former._replace(services=remaining))
         else:
             records.remove(machine, owner)
-    finally:
-        lock.release()
 
 
 def _add_to_own_record(call: Call, machine: Machine, inherited: Group) -> None:

@@ -51,8 +51,7 @@ def start(server: MailServer) -> None:
     failed or is not possible yet, or errors.ActionTimedOut on timeout.
     """
     call, machine = server.call, server.machine
-    lock = records.lock(machine, call.resource, call.time_left() * SHARE_OF_LOCK)
-    try:
+    with records.lock(machine, call.resource, call.time_left() * SHARE_OF_LOCK):
         # Remove a stop request left over from an earlier stop that was killed before it finished.
         records.clear_stop_request(machine, call.resource)
         _require_single_node(server)
@@ -63,8 +62,6 @@ def start(server: MailServer) -> None:
             return
         with partial.starting(call, machine) as shortfall:
             _start_group(server, shortfall, record)
-    finally:
-        lock.release()
 
 
 def retry(server: MailServer, shortfall: Shortfall, deadline: float) -> None:

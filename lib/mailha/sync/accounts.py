@@ -26,7 +26,7 @@ from contextlib import contextmanager, suppress
 from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
-from mailha.node import editing
+from mailha.node import editing, files
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.sync import hosts, ssh_keys, system_accounts, unsent_accounts
@@ -550,13 +550,7 @@ def _locked(machine: Machine, path: str) -> Iterator[None]:
     with suppress(OSError):
         # Any user who can read the file could block us with a read lock.
         os.close(os.open(machine.root + path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
-    deadline = machine.clock.monotonic() + LOCK_TIMEOUT
-    while (lock := machine.files.lock(path)) is None:
-        if machine.clock.monotonic() > deadline:
-            raise errors.Failed(f"another process has held {path} for {LOCK_TIMEOUT:g} s",
-                                remedy="find it with lslocks; someone may have left vipw open")
-        machine.clock.sleep(0.05)
-    try:
+    with files.locked(machine, path, LOCK_TIMEOUT, lambda: errors.Failed(
+            f"another process has held {path} for {LOCK_TIMEOUT:g} s",
+            remedy="find it with lslocks; someone may have left vipw open")):
         yield
-    finally:
-        lock.release()

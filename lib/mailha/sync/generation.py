@@ -38,7 +38,6 @@ _CONTENT = re.compile(rb"format 1\ngeneration ([0-9]{1,15})\nnode .*\nend\n")
 
 FORMAT = 1
 _COUNTER_LIMIT = 2 ** 62
-_LOCK_POLL_INTERVAL = 0.01
 
 LOCK_TIMEOUT = 15.0
 """How long to wait while another process installs files for the same resource, in seconds."""
@@ -151,21 +150,11 @@ def locked(machine: Machine, places: SyncPlaces) -> Iterator[None]:
     exits. Raises errors.Failed after LOCK_TIMEOUT.
     """
     places.make(machine)
-    deadline = machine.clock.monotonic() + LOCK_TIMEOUT
-    while True:
-        lock = machine.files.lock(places.lock)
-        if lock is not None:
-            break
-        if machine.clock.monotonic() > deadline:
-            raise errors.Failed(
-                f"process {files.lock_holder(machine.root + places.lock)} held {places.lock} for "
-                f"{LOCK_TIMEOUT:g} s",
-                remedy="find out why the process is hanging, or kill it (this is safe)")
-        machine.clock.sleep(_LOCK_POLL_INTERVAL)
-    try:
+    with files.locked(machine, places.lock, LOCK_TIMEOUT, lambda: errors.Failed(
+            f"process {files.lock_holder(machine.root + places.lock)} held {places.lock} for "
+            f"{LOCK_TIMEOUT:g} s",
+            remedy="find out why the process is hanging, or kill it (this is safe)")):
         yield
-    finally:
-        lock.release()
 
 
 class SyncState:

@@ -22,7 +22,7 @@ from mailha.cluster.pacemaker import TASK
 from mailha.common import activity, errors
 from mailha.console import journal
 from mailha.node import documents
-from mailha.node.files import lock_holder
+from mailha.node.files import lock_holder, locked
 from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
@@ -149,18 +149,17 @@ def _locked(machine: Machine) -> Iterator[None]:
     """Keep other tasks from starting. Raises errors.Failed if one is starting or running."""
     machine.files.make_directory(DIRECTORY)
     machine.files.make_directory(os.path.dirname(LOCK), 0o700)
-    lock = machine.files.lock(LOCK)
-    if lock is None:
+
+    def busy() -> errors.Failed:
         pid = lock_holder(machine.root + LOCK)
-        raise errors.Failed(
+        return errors.Failed(
             "another task is starting on this node" + (f" (process {pid})" if pid else ""),
             remedy="wait until it has ended",
         )
-    try:
+
+    with locked(machine, LOCK, 0, busy):
         require_idle(machine)
         yield
-    finally:
-        lock.release()
 
 
 def start(

@@ -77,13 +77,10 @@ def _start(call: Call, machine: Machine) -> None:
     The start then succeeds, and the monitor reports "degraded" until the server is ready.
     """
     deadline = machine.clock.monotonic() + call.time_left()
-    lock = records.lock(machine, call.resource, call.time_left() / 4)
-    try:
+    with records.lock(machine, call.resource, call.time_left() / 4):
         records.clear_stop_request(machine, call.resource)
         with partial.starting(call, machine) as shortfall:
             _launch(call, machine, shortfall, deadline)
-    finally:
-        lock.release()
 
 
 def _launch(call: Call, machine: Machine, shortfall: Shortfall, deadline: float) -> None:

@@ -17,7 +17,7 @@ from typing import Callable, Iterator
 
 from mailha.cluster import pacemaker
 from mailha.common import errors
-from mailha.node import documents
+from mailha.node import documents, files
 from mailha.node.machine import Machine
 from mailha.services import flush_request
 from mailha.services.health import DOWN, READY
@@ -93,18 +93,15 @@ def locked(machine: Machine) -> Iterator[None]:
     """Be the only process that changes the pause. Raises errors.Failed."""
     machine.files.make_directory(os.path.dirname(DIRECTORY))
     machine.files.make_directory(DIRECTORY, 0o700)
-    deadline = machine.clock.monotonic() + LOCK_TIMEOUT  # review() holds the lock for a moment
-    while (lock := machine.files.lock(LOCK)) is None:
-        if machine.clock.monotonic() > deadline:
-            raise errors.Failed(
-                "'mailha run' is already running on this node",
-                remedy="wait until its script has ended, or end that script",
-            )
-        machine.clock.sleep(0.5)
-    try:
+
+    def busy() -> errors.Failed:
+        return errors.Failed(
+            "'mailha run' is already running on this node",
+            remedy="wait until its script has ended, or end that script",
+        )
+
+    with files.locked(machine, LOCK, LOCK_TIMEOUT, busy):  # review() holds the lock for a moment
         yield
-    finally:
-        lock.release()
 
 
 def begin(machine: Machine, program: str) -> MonitorPause:

@@ -18,6 +18,7 @@ import threading
 from typing import Iterator
 
 from mailha.common import errors
+from mailha.node import files
 from mailha.node.files import lock_holder
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
@@ -59,13 +60,8 @@ def held(machine: Machine) -> Iterator[None]:
     if machine.files.is_locked(GUEST_LOCK):
         raise AlreadyRunning("the other machine")
     machine.files.make_directory(DIRECTORY, 0o700)
-    lock = machine.files.lock(LOCK)
-    if lock is None:
-        raise AlreadyRunning("this machine", _holder(machine))
-    try:
+    with files.locked(machine, LOCK, 0, lambda: AlreadyRunning("this machine", _holder(machine))):
         yield
-    finally:
-        lock.release()
 
 
 def require_none_on(other: Node) -> None:

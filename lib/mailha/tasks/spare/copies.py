@@ -13,13 +13,14 @@ import calendar
 import contextlib
 import errno
 import functools
+import math
 import os
 import re
 import time
 from typing import Collection, Iterator
 
 from mailha.common import errors
-from mailha.node import space
+from mailha.node import files, space
 from mailha.node.files import sync_directory
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY
@@ -71,14 +72,8 @@ def _names(machine: Machine, prefix: str) -> list[str]:
 @contextlib.contextmanager
 def locked(machine: Machine) -> Iterator[None]:
     """Wait until no other process changes the copies."""
-    lock = machine.files.lock(LOCK)
-    while lock is None:
-        machine.clock.sleep(1)
-        lock = machine.files.lock(LOCK)
-    try:
+    with files.locked(machine, LOCK, math.inf, lambda: errors.Failed(f"{LOCK} is locked")):
         yield
-    finally:
-        lock.release()
 
 
 def open_mirror(machine: Machine) -> None:

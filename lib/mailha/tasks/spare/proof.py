@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Iterator, Sequence
 
 from mailha.common import errors
-from mailha.node import documents
+from mailha.node import documents, files
 from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
 from mailha.site.records.spare import STATE_DIRECTORY
@@ -58,16 +58,15 @@ def read(machine: Machine) -> ProofRecord:
 @contextlib.contextmanager
 def exclusive(machine: Machine) -> Iterator[None]:
     """Keep other restores of this spare from starting. Raises errors.Failed."""
-    lock = machine.files.lock(LOCK)
-    if lock is None:
-        raise errors.Failed(
+
+    def busy() -> errors.Failed:
+        return errors.Failed(
             "this spare is already restoring a copy",
             remedy=f"wait until that has ended; 'journalctl -fu {UNIT}' shows a daily test",
         )
-    try:
+
+    with files.locked(machine, LOCK, 0, busy):
         yield
-    finally:
-        lock.release()
 
 
 def prove(machine: Machine, ignored: Sequence[str]) -> str:
