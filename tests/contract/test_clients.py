@@ -264,7 +264,8 @@ def test_stop_holds_only_new_clients_and_releases_a_server_that_stays(net):
     sessions = net.sessions(net.alice.listen(), 1)
     net.alice.listen(SSH)
     # This cibadmin reports a pending stop while /run/stopping exists.
-    script = """mkdir -p /etc/corosync; echo ring0_addr: 198.51.100.12 >/etc/corosync/corosync.conf
+    script = """mkdir -p /etc/corosync
+    printf 'nodelist {\nnode {\nring0_addr: 198.51.100.12\n}\n}\n' >/etc/corosync/corosync.conf
     mount -t tmpfs tmpfs /usr/local/sbin; cd /usr/local/sbin; touch /run/stopping
     printf '#!/bin/sh\ntest -e /run/stopping' >cibadmin; chmod +x cibadmin"""
     net.alice.run("sh", "-ec", script)

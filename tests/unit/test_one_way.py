@@ -21,3 +21,8 @@ def test_no_private_name_of_argparse_is_used():
 def test_only_the_two_promised_places_read_utf_16():
     readers = {"common/text_files.py", "console/questions.py", "prove/reading.py"}
     assert files_with(r"utf.16") == readers
+
+
+def test_corosync_conf_has_one_parser():
+    """node_timeout.py edits the text, and hosts.py serves a monitor that does not load quorum."""
+    assert files_with(r"ring\(?\\d") == {"sync/hosts.py", "tasks/setup/steps/node_timeout.py"}

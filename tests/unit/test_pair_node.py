@@ -202,7 +202,8 @@ def test_failure_is_not_an_empty_answer(tmp_path):
 
 def test_node_keeps_its_cluster_name_after_a_change_of_the_host_name():
     machine = FakeMachine()
-    machine.files.put(peers.COROSYNC, b"node {\n name: alice\n}\nnode {\n name: bob.example\n}\n")
+    nodes = b"nodelist {\nnode {\n name: alice\n}\nnode {\n name: bob.example\n}\n}\n"
+    machine.files.put(peers.COROSYNC, nodes)
     assert local(machine).name == os.uname().nodename.partition(".")[0]
     machine.files.put(f"{peers.PEERS}/bob.example", b"")
     assert local(machine).name == "alice"

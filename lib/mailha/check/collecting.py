@@ -21,7 +21,7 @@ from mailha.check.fact_types import Logins, NeedsFacts, PortFacts, SiteFacts
 from mailha.check.needs import facts as needs
 from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, LostDisks, Passwords,
                                UnitFacts, local_disks, shared_disks)
-from mailha.cluster import disks, mirrors, stonith
+from mailha.cluster import disks, mirrors, quorum, stonith
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.node import drbd, mounts, routes, space, systemd
@@ -396,10 +396,9 @@ def file_digests(here: Inspection) -> dict[str, str]:
 def _own_names(machine: Machine, node: str) -> list[str]:
     """Return this node's name and fixed addresses, which may legitimately differ in its files."""
     corosync = machine.files.text(stonith.COROSYNC)
-    for section in re.findall(r"\bnode\s*\{([^}]*)\}", corosync):
-        values = dict(re.findall(r"^\s*(\w+):\s*(\S+)", section, re.MULTILINE))
+    for values in quorum.settings(corosync)[1]:
         if values.get("name", "").lower() == node.lower():
-            return [node, *(value for key, value in values.items() if key.endswith("_addr"))]
+            return [node, *quorum.addresses_of(values)]
     return [node]
 
 

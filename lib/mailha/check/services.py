@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from typing import Iterator
 from xml.etree.ElementTree import Element
@@ -11,7 +10,7 @@ from xml.etree.ElementTree import Element
 from mailha.agent import next_start
 from mailha.check import maintenance, outages, parameters, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
-from mailha.cluster import resuming, update_labels
+from mailha.cluster import quorum, resuming, update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
 from mailha.cluster.pacemaker import DEGRADED, HARD_EXIT_CODES, Failure
 from mailha.common.errors import one_line
@@ -363,8 +362,9 @@ def _corosync(situation: Situation) -> Iterator[Finding]:
                           "If one node fails, the other loses quorum and stops the mail service.",
                           "add it to the 'quorum' section on both nodes; then, on one node: "
                           "corosync-cfgtool -R")
-    addresses = re.findall(r"^\s*(?:ring(\d)_addr|linknumber):", text, re.M)
-    if addresses and set(addresses) == {"0"}:
+    values, nodes, _ = quorum.settings(text)
+    links = max((len(quorum.addresses_of(node)) for node in nodes), default=0)
+    if links == 1 and "totem.interface.linknumber" not in values:
         yield Finding(catalog.ONE_LINK, NOTE, "Corosync has only one link between the nodes",
                       "If the link fails, one of two healthy nodes is fenced.",
                       "if there is a second network, give each node a ring1_addr in it")

@@ -132,6 +132,19 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
     return values, nodes, notes
 
 
+def addresses_of(node: Mapping[str, str]) -> list[str]:
+    """Return the address or host name of each link of a node from settings(), in link order."""
+    return [node[key] for key in sorted(node) if key.endswith("_addr") and node[key]]
+
+
+def link_addresses(text: str) -> list[str]:
+    """Return the addresses_of() all nodes in corosync.conf."""
+    addresses = []
+    for node in settings(text)[1]:
+        addresses += addresses_of(node)
+    return addresses
+
+
 def _parse_node_ids(text: str) -> list[int]:
     """Return the leading node ids in a string. Corosync stops parsing at anything else."""
     return [int(word) for word in re.split(r"[^\d\s]", text)[0].split()]

@@ -20,11 +20,11 @@ import binascii
 import hashlib
 import json
 import os
-import re
 import shlex
 from typing import Any, Callable, NamedTuple, Sequence
 
 from mailha.agent.values import Host, Invalid
+from mailha.cluster import quorum
 from mailha.common import errors
 from mailha.node import editing
 from mailha.node.machine import Machine
@@ -198,12 +198,13 @@ def short_name(machine: Machine) -> str:
     The host name may have changed since setup. Then this is the node of the pair that is no peer.
     """
     host = os.uname().nodename.partition(".")[0]
-    nodes = re.findall(r"(?m)^\s*name:\s*([\w-]+)", machine.files.text(COROSYNC))
+    names = quorum.parse_partial(machine.files.text(COROSYNC)).nodes
+    nodes = [name.partition(".")[0] for name in names]
     if len(nodes) != 2 or host.lower() in map(str.lower, nodes):
         return host
     paired = [name.partition(".")[0] for name in machine.files.names(PEERS)]
     unpaired = [name for name in nodes if name not in paired]
-    return str(unpaired[0]) if len(unpaired) == 1 else host
+    return unpaired[0] if len(unpaired) == 1 else host
 
 
 def offer(machine: Machine, node: str, release: str) -> PairingOffer:

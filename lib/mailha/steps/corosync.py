@@ -283,7 +283,7 @@ class ConfigureCorosync(Step):
 
     def done(self) -> bool:
         """Return True if the node has both nodes' addresses, and the first node's key."""
-        configured = re.findall(r"(?m)^\s*ring\d_addr:\s*(\S+)", self.node.read(FILE) or "")
+        configured = quorum.link_addresses(self.node.read(FILE) or "")
         expected: set[str] = set()
         for link in self._links[:MAX_LINKS]:
             expected.update(str(card.interface.ip) for card in link.cards)

@@ -183,9 +183,14 @@ def _entries(fields: list[str]) -> list[tuple[str, str]]:
     return [(canonical(fields[0]), name.lower().rstrip(".")) for name in fields[1:]]
 
 
+def corosync_links(text: str) -> list[str]:
+    """Like quorum.link_addresses(), for the monitor of site-services, which does not load it."""
+    return re.findall(r"(?m)^\s*ring\d_addr\s*:\s*(\S+)", text)
+
+
 def _link_names(machine: Machine) -> set[str]:
     """Return the names by which config-sync and Corosync reach the nodes."""
-    names = re.findall(r"(?m)^\s*ring\d_addr\s*:\s*(\S+)", read(machine, COROSYNC))
+    names = corosync_links(read(machine, COROSYNC))
     for peer in machine.files.names(PEERS):
         with suppress(ValueError, KeyError, TypeError):         # the sender reports a damaged file
             names.append(str(json.loads(read(machine, f"{PEERS}/{peer}"))["address"]))

@@ -8,9 +8,9 @@ kernel ends a hold even if no process is left to do it.
 from __future__ import annotations
 
 import contextlib
-import re
 from typing import Callable, Sequence
 
+from mailha.cluster import quorum
 from mailha.cluster.stonith import COROSYNC
 from mailha.node.commands import ChildFailed, ChildMissing
 from mailha.node.machine import Machine
@@ -96,7 +96,7 @@ def _is_stopping(machine: Machine, node: str) -> bool:
 
 def _nodes(machine: Machine) -> list[str]:
     """Return the addresses of the nodes, whose probes need a true answer."""
-    links = re.findall(r"(?m)^\s*ring\d_addr\s*:\s*(\S+)", machine.files.text(COROSYNC))
+    links = quorum.link_addresses(machine.files.text(COROSYNC))
     return sorted(set(map(canonical, links)) - {""})
 
 

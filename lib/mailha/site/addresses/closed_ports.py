@@ -16,6 +16,7 @@ from mailha.common import errors, text_files
 from mailha.node import routes
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
+from mailha.sync.hosts import COROSYNC, corosync_links
 
 FILE = "/etc/mailha/closed-ports"
 
@@ -44,7 +45,6 @@ HEADER = f"""\
 # Declaring the table first makes its deletion succeed in any case.
 DELETE = f"table {TABLE}\ndelete table {TABLE}\n"
 
-_COROSYNC = "/etc/corosync/corosync.conf"
 _SSHD_CONFIG = "/etc/ssh/sshd_config"
 _SSHD_PORT = re.compile(r"(?mi)^\s*(?:Port[\s=]+|ListenAddress[\s=]+(?:\[.*\]|[^\s:]+):)(\d+)")
 
@@ -128,7 +128,7 @@ def _table(machine: Machine, text: str, floating: Sequence[str]) -> str:
 
 def _nodes(machine: Machine) -> list[str]:
     """Return the addresses of the cluster's links."""
-    names = re.findall(r"(?m)^\s*ring\d_addr:\s*(\S+)", machine.files.text(_COROSYNC))
+    names = corosync_links(machine.files.text(COROSYNC))
     return list(filter(None, map(canonical, names)))
 
 

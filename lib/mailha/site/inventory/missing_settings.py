@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import re
 
+from mailha.cluster import quorum
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -23,7 +24,8 @@ def find_missing(machine: Machine, site: Contents, row: Program) -> dict[str, li
     if not row.settings:
         return {}
     corosync = os.fsdecode(machine.files.read(COROSYNC))
-    nodes = " ".join(re.findall(r"(?m)^\s*ring\d_addr:\s*([\d.]+)\s*$", corosync))
+    links = quorum.link_addresses(corosync)
+    nodes = " ".join(link for link in links if re.fullmatch(r"[\d.]+", link))
     return inspect(machine, row, site.address, nodes, site.address6)
 
 

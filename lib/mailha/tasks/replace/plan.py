@@ -170,7 +170,7 @@ def corosync_addresses(view: View, node: str) -> list[str]:
     addresses = []
     for entry in quorum.settings(view.situation.corosync)[1]:
         if node in (entry.get("name"), entry.get("ring0_addr")):
-            addresses += [entry[key] for key in sorted(entry) if key.endswith("_addr")]
+            addresses += quorum.addresses_of(entry)
     return addresses or [node]
 
 

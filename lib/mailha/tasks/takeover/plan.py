@@ -109,7 +109,7 @@ def _possible_addresses(machine: Machine, view: View, other: str) -> list[str]:
     addresses = []
     for node in nodes:
         if other.lower() in (node.get("name", "").lower(), node.get("ring0_addr")):
-            addresses += [value for key, value in node.items() if key.endswith("_addr")]
+            addresses += quorum.addresses_of(node)
     addresses += [other, view.service.address]
     own = machine.sockets.local_addresses()
     return [address for address in dict.fromkeys(addresses) if address and address not in own]
