@@ -241,10 +241,10 @@ def test_ssh_errors_are_translated(stderr: str, reason: str) -> None:
 
 def test_ssh_never_prompts_and_trusts_only_paired_keys() -> None:
     argv = ssh.command(Peer("bob", "192.0.2.2", 2222))
-    assert argv[1:3] == ["-F", "none"] and "-oHostName=192.0.2.2" in argv
+    assert "-F none" in " ".join(argv) and "HostName=192.0.2.2" in argv
     for option in ("BatchMode=yes", "StrictHostKeyChecking=yes", "HostKeyAlias=bob",
                    "IdentitiesOnly=yes", "IdentityAgent=none"):
-        assert f"-o{option}" in argv
+        assert option in argv
 
 
 def test_damaged_peer_file_is_reported() -> None:

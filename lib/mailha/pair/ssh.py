@@ -11,6 +11,7 @@ from mailha.node import login_text
 from mailha.node.commands import ENVIRONMENT, ChildResult
 from mailha.node.machine import Machine
 from mailha.pair.paths import DIRECTORY, KEY, KNOWN_HOSTS
+from mailha.peering.ssh import client
 
 SSH_FAILED = 255
 """The exit code of ssh itself."""
@@ -36,12 +37,15 @@ def task_key() -> str:
     return f"/run/mailha/task/key-{os.getpid()}"
 
 
-def agent_options(address: str) -> list[str]:
-    """Return the options that switch the administrator's SSH agent off, unless it is needed.
-
-    ssh offers the agent's keys before any file, and sshd disconnects after six wrong keys.
-    """
-    return [] if _agent_helps.get(address) else ["IdentityAgent=none"]
+def key_options(address: str, keys: Sequence[str]) -> list[str]:
+    """Return the options that offer these keys, and that record the key of a new host."""
+    options = [f"IdentityFile={path}" for path in keys]
+    # ssh offers the agent's keys before any file, and sshd disconnects after six wrong keys.
+    if not _agent_helps.get(address):
+        options.append("IdentityAgent=none")
+    options.append("StrictHostKeyChecking=accept-new")
+    options.append(f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts")
+    return options
 
 
 def login(address: str) -> list[str]:
@@ -52,24 +56,10 @@ def login(address: str) -> list[str]:
         path = os.path.expanduser(f"~/.ssh/{name}")
         if os.path.exists(path):
             keys.append(path)
-    options = [
-        "BatchMode=yes",
-        "ConnectTimeout=10",
-        *(f"IdentityFile={path}" for path in keys),
-        *agent_options(address),
-        "StrictHostKeyChecking=accept-new",
-        f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
-        # Use keepalives, because a node that has lost its power does not close the connection.
-        "ServerAliveInterval=5",
-        "ServerAliveCountMax=6",
-        "ControlMaster=auto",
-        "ControlPersist=60",
-        # Each process has its own socket, because the connections may end with the process.
-        f"ControlPath={DIRECTORY}/%C-{os.getpid()}",
-    ]
-    command = ["ssh", "-T", "-l", "root"]
-    for option in options:
-        command += ["-o", option]
+    # Each process has its own socket, because the connections may end with the process.
+    socket = f"{DIRECTORY}/%C-{os.getpid()}"
+    options = key_options(address, keys)
+    command = client(*options, connect_timeout=10, keepalives=(5, 6), shared=socket)
     return [*command, "--", address]
 
 

@@ -74,13 +74,46 @@ PROGRAM = "/usr/bin/ssh"
 USER = "root"
 
 CONNECT_TIMEOUT = 10
-KEEPALIVES = ("ServerAliveInterval=5", "ServerAliveCountMax=3")
+KEEPALIVES = (5, 3)
 """ssh closes a connection after 3 unanswered keepalives, 5 seconds apart."""
 
 CONTROL_PERSIST = 90
 """How long the shared connection stays open after the last call, in seconds."""
 
-ROOT_LOGIN = ("ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=2", "-l", "root")
+
+def client(*options: str, program: str = "ssh", port: int = 0, connect_timeout: int = 0,
+           keepalives: tuple[int, int] | None = None, shared: str = "", persist: int = 60,
+           reads_config: bool = True, may_prompt: bool = False) -> list[str]:
+    """Return an ssh command that logs in as root. The caller appends the host and the command.
+
+    options: further "Name=value" of ssh_config. They can override only the keepalives.
+    port, connect_timeout: 0 leaves the setting to ssh_config.
+    keepalives: the seconds between two, and how many may go unanswered. A node that has lost its
+        power does not close the connection.
+    shared: the socket of a connection that later calls reuse, for `persist` seconds.
+    reads_config: False to ignore the configuration files of the system and of root.
+    """
+    settings = []
+    if not may_prompt:
+        settings.append("BatchMode=yes")
+    if connect_timeout:
+        settings.append(f"ConnectTimeout={connect_timeout}")
+    if shared:
+        settings += ["ControlMaster=auto", f"ControlPath={shared}", f"ControlPersist={persist}"]
+    settings += options
+    if keepalives:
+        settings += [f"ServerAliveInterval={keepalives[0]}", f"ServerAliveCountMax={keepalives[1]}"]
+    argv = [program, "-T", "-l", USER]
+    if not reads_config:
+        argv += ["-F", "none"]
+    if port:
+        argv += ["-p", str(port)]
+    for setting in settings:
+        argv += ["-o", setting]
+    return argv
+
+
+ROOT_LOGIN = tuple(client(connect_timeout=2))
 """The login with root's key, for nodes that are not paired. It never prompts for a password, and
 never trusts an unknown host.
 """
@@ -93,9 +126,6 @@ def command(peer: Peer, shared: str = "") -> list[str]:
     """
     options = (
         f"HostName={peer.address}",
-        "BatchMode=yes",
-        f"ConnectTimeout={CONNECT_TIMEOUT}",
-        *KEEPALIVES,
         f"IdentityFile={KEY}",
         "IdentitiesOnly=yes",
         "IdentityAgent=none",
@@ -105,13 +135,10 @@ def command(peer: Peer, shared: str = "") -> list[str]:
         f"HostKeyAlias={peer.node}",
         "StrictHostKeyChecking=yes",
         "CheckHostIP=no",
-        f"ControlMaster={'auto' if shared else 'no'}",
-        f"ControlPath={shared or 'none'}",
-        f"ControlPersist={CONTROL_PERSIST if shared else 'no'}",
         "LogLevel=ERROR",
     )
-    return [PROGRAM, "-F", "none", "-T", *(f"-o{option}" for option in options),
-            "-p", str(peer.port), "-l", USER]
+    return client(*options, program=PROGRAM, port=peer.port, connect_timeout=CONNECT_TIMEOUT,
+                  keepalives=KEEPALIVES, shared=shared, persist=CONTROL_PERSIST, reads_config=False)
 
 
 def close_shared(machine: Machine, login: Sequence[str]) -> None:

@@ -8,8 +8,8 @@ import re
 from mailha.common import errors
 from mailha.pair.keys import ssh_settings
 from mailha.pair.node import Node
-from mailha.pair.paths import KEY, KNOWN_HOSTS
-from mailha.pair.ssh import agent_options
+from mailha.pair.paths import KEY
+from mailha.pair.ssh import key_options
 from mailha.pair.waiting import wait_until
 from mailha.peering import peers
 from mailha.site.model.model import Pair
@@ -38,13 +38,7 @@ class PairNodes(Step):
 
     def apply(self) -> None:
         """Pair the nodes, using setup's SSH login."""
-        options = (
-            "BatchMode=yes",
-            f"IdentityFile={KEY}",
-            *agent_options(self._peer.address),
-            "StrictHostKeyChecking=accept-new",
-            f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
-        )
+        options = ("BatchMode=yes", *key_options(self._peer.address, [KEY]))
         # config-sync does not read ssh_config, where the login may have its address and port.
         address, port = _ssh_destination(self.node, self._peer.address)
         command = ["mailha", "sync", "pair", self._peer.name, "--address", address, "--port", port]

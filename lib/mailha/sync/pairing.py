@@ -21,7 +21,7 @@ from mailha.node import login_text
 from mailha.node.machine import Machine
 from mailha.peering import peers
 from mailha.peering.peers import PairingOffer
-from mailha.peering.ssh import KEEPALIVES
+from mailha.peering.ssh import KEEPALIVES, client
 from mailha.sync import link
 from mailha.sync.settings import RUN_DIRECTORY
 
@@ -65,9 +65,8 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
     program = _program()
     machine.files.make_directory(RUN_DIRECTORY)
     control_path = f"{machine.root}{RUN_DIRECTORY}/.login-{os.getpid()}"
-    login = ["ssh", "-T", "-l", "root", "-p", str(port), "-oControlMaster=auto",
-             f"-oControlPath={control_path}", "-oControlPersist=60",
-             *(f"-o{option}" for option in (*ssh_options, *KEEPALIVES)), "--", alias or address]
+    login = [*client(*ssh_options, port=port, keepalives=KEEPALIVES, shared=control_path,
+                     may_prompt=True), "--", alias or address]
     try:
         output = _run_remote(login, f"echo {CLIENT_ADDRESS_PREFIX} $SSH_CONNECTION; "
                              f"timeout 5 getent ahosts {own.node}; "

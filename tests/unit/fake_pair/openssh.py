@@ -45,7 +45,7 @@ def ssh(machine, command):
     if target is None:
         machine.clock.sleep(3)
         return failure(SSH_FAILED, f"ssh: connect to host {host} port 22: No route to host")
-    if command.has(f"-oIdentityFile={peers.KEY}"):
+    if command.has(f"IdentityFile={peers.KEY}"):
         assert line in sync_ssh.ALLOWED_COMMANDS, line
     argv, result = shlex.split(line), failure(KILLED)
     is_framed = argv[:-1] == shlex.split(login_text.frame([]))[:-1]

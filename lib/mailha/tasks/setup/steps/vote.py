@@ -28,6 +28,7 @@ from mailha.pair.keys import public_key
 from mailha.pair.node import TIMEOUT, CommandFailed, Node
 from mailha.pair.paths import KEY, KNOWN_HOSTS
 from mailha.pair.waiting import wait_until
+from mailha.peering.ssh import client
 from mailha.steps import corosync, witness
 from mailha.steps.step import Step
 from mailha.steps.witness import AUTHORITY, DATABASE, PORT, SIGN, SIGNED_BY, UNIT, VOTE_TIMEOUT
@@ -57,9 +58,8 @@ def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
     Only setup's key is offered, because the witness binds that key to its request handler. With
     any other root key, the verb would run as a shell command.
     """
-    ssh = ["ssh", "-T", "-l", "root", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10"]
-    ssh += ["-F", "/dev/null", "-o", "IdentitiesOnly=yes", "-i", KEY]
-    ssh += ["-o", f"UserKnownHostsFile={KNOWN_HOSTS}", "--", host, verb]
+    options = ("IdentitiesOnly=yes", f"IdentityFile={KEY}", f"UserKnownHostsFile={KNOWN_HOSTS}")
+    ssh = [*client(*options, connect_timeout=10, reads_config=False), "--", host, verb]
     try:
         output = machine.children.run(ssh, timeout=2 * TIMEOUT, stdin=body.encode()).stdout
     except ChildFailed as error:
