@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import errno
 import heapq
+import json
 import os
 from typing import Any, Callable, Dict, List, Mapping, NamedTuple, Optional, Sequence, Set, Union
 
@@ -81,6 +82,15 @@ class FakeClock:
     def forget(self) -> None:
         """Drop all scheduled actions."""
         self._due = []
+
+
+def ip_listing(*addresses):
+    """Return what `ip -json address show` prints for these ADDRESS/PREFIX on eth0."""
+    infos = []
+    for address in addresses:
+        local, _, prefix = address.partition("/")
+        infos.append({"local": local, "prefixlen": int(prefix)})
+    return json.dumps([{"ifname": "eth0", "addr_info": [*infos, {}]}])
 
 
 class FakeLock:

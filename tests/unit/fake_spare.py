@@ -20,7 +20,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 import pytest
-from fake_machine import FakeClock
+from fake_machine import FakeClock, ip_listing
 from fake_pair import openssh, serving_pair
 from fake_pair import restore as fake_restore
 
@@ -166,13 +166,12 @@ def _install(machine):
 
     def addresses(ran):
         family = "-6" if ":" in machine.address else "-4"
-        row = f"2: eth0 inet {machine.address}/24 scope global\n"
-        return row if family in ran.argv else ""
+        return ip_listing(f"{machine.address}/24") if family in ran.argv else "[]"
 
     machine.failing, machine.relay = "", ""
     answer(machine, ["rsync"], store)
     answer(machine, ["postconf", "-xh"], postconf)
-    for options in ("-4 -o", "-6 -o"):
+    for options in ("-json -4 address", "-json -6 address"):
         answer(machine, ["ip", *options.split()], addresses)
     machine.children.answer(["ip", "route", "get"])
 

@@ -13,7 +13,7 @@ from xml.etree import ElementTree
 
 import pytest
 from configurations import configuration, device, properties
-from fake_machine import FakeMachine
+from fake_machine import FakeMachine, ip_listing
 
 from mailha import check
 from mailha.check import addresses, nodes, rules, services
@@ -571,7 +571,7 @@ def test_address_that_moves_during_the_check_is_not_reported():
 
 def test_address_conflict_is_probed_on_the_active_node():
     node = FakeMachine()
-    node.children.answer(["ip"], stdout=b"2: eth0    inet 192.0.2.50/24 scope global eth0\n")
+    node.children.answer(["ip"], stdout=ip_listing("192.0.2.50/24").encode())
     node.children.answer(["arping"], stdout=b"ARPING 192.0.2.50 from 0.0.0.0 eth0\n"
                          b"Received 0 response(s)\n")
     assert addresses.find_foreign_owners(node, situation()) == {}
@@ -585,7 +585,7 @@ def test_address_conflict_is_probed_on_the_active_node():
 @pytest.mark.parametrize("code", [None, 1, 2])
 def test_missing_or_failing_arping_is_reported(code):
     node, seen = FakeMachine(), situation()
-    node.children.answer(["ip"], stdout=b"2: eth0    inet 192.0.2.50/24 scope global eth0\n")
+    node.children.answer(["ip"], stdout=ip_listing("192.0.2.50/24").encode())
     if code:
         node.children.answer(["arping"], code=code)
     assert addresses.find_foreign_owners(node, seen) == {}

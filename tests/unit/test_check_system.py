@@ -3,7 +3,7 @@
 
 import pytest
 import ubuntu_kernel
-from fake_machine import FakeMachine
+from fake_machine import FakeMachine, ip_listing
 from mailha.check import system
 from mailha.cluster.watchdog import LINK, SbdSettings
 from mailha.site.hardware import kernel_modules
@@ -95,7 +95,7 @@ def test_modules_that_the_newest_kernel_lacks_are_reported(code, version, expect
 def test_networkd_that_would_remove_the_address_is_reported(files, is_reported):
     state = {"/run/systemd/netif/links/2": f"NETWORK_FILE=/run/{NETWORK}\n"}
     machine = machine_with({"/sys/class/net/eth0/ifindex": "2\n", **state, **files})
-    machine.children.answer(["ip"], stdout=b"2: eth0    inet 192.0.2.12/24 scope global eth0\n")
+    machine.children.answer(["ip"], stdout=ip_listing("192.0.2.12/24").encode())
     assert bool(problems(machine)) == is_reported
 
 

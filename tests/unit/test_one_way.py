@@ -26,3 +26,7 @@ def test_only_the_two_promised_places_read_utf_16():
 def test_corosync_conf_has_one_parser():
     """node_timeout.py edits the text, and hosts.py serves a monitor that does not load quorum."""
     assert files_with(r"ring\(?\\d") == {"sync/hosts.py", "tasks/setup/steps/node_timeout.py"}
+
+
+def test_addresses_are_listed_by_one_query():
+    assert files_with(r'"addr(ess)?", "show"') == {"node/routes.py"}

@@ -7,7 +7,7 @@ import io
 from dataclasses import replace
 
 import pytest
-from fake_machine import FakeMachine
+from fake_machine import FakeMachine, ip_listing
 from scripted_node import ScriptedNode
 
 import sample_sites
@@ -39,7 +39,7 @@ class AlertNode(ScriptedNode):
 
     def __init__(self, name, address):
         super().__init__(name, {"mydestination": "town.example",
-                                "is-active": OSError(), "ip -one": f"2: eth0 inet {address}/24"})
+                                "is-active": OSError(), "ip -json": ip_listing(f"{address}/24")})
         self.logins = []
 
     @property

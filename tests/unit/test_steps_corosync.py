@@ -24,6 +24,8 @@ class NetworkHost:
     addresses: by interface. The first interface has the default route.
     """
 
+    addresses = Node.addresses
+
     def __init__(self, name, *, virtual="none", **addresses):
         self.name = name
         self._addresses = addresses

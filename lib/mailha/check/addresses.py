@@ -15,6 +15,7 @@ from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.node import routes
 from mailha.node.commands import exit_error
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
@@ -47,11 +48,10 @@ def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str
 
 def _query_arp(machine: Machine, address: str) -> str:
     """Return the MAC of another machine that has a local address, or "". Raises errors.Failed."""
-    interface = machine.children.run(["ip", "-o", "-4", "address", "show", "to", address],
-                                     timeout=COMMAND_TIMEOUT).stdout.decode().split()[1:2]
-    if not interface:
+    own = routes.addresses(machine, version=4, to=address, timeout=COMMAND_TIMEOUT)
+    if not own:
         return ""       # the address has just moved
-    command = [*ARPING, *interface, address]
+    command = [*ARPING, own[0].interface, address]
     result = machine.children.run(command, timeout=COMMAND_TIMEOUT, accept=(0, 1))
     match = re.search(rb"reply from \S+ +\[([0-9A-Fa-f:]+)\]", result.stdout)
     if result.code and not match:       # Debian's package "arping" has another program of that name

@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which interface and which source address this machine uses. No packet is sent."""
+"""The addresses of a machine, and which interface and source it uses. No packet is sent."""
 
 from __future__ import annotations
 
 import contextlib
 import ipaddress
+import json
 import os
 import re
-from typing import Collection
+from typing import Any, Collection, NamedTuple
 
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -22,12 +23,78 @@ EVERYONE = {4: "0.0.0.0/0", 6: "::/0"}
 TIMEOUT = 5.0
 
 
+class OwnAddress(NamedTuple):
+    """An address of an interface.
+
+    is_dynamic: True if it is from DHCP or SLAAC.
+    is_secondary: True if the interface has an earlier IPv4 address in the same network.
+    """
+
+    interface: str
+    ip: str
+    prefix: int
+    is_dynamic: bool
+    is_secondary: bool
+
+    @property
+    def with_prefix(self) -> str:
+        """ADDRESS/PREFIX."""
+        return f"{self.ip}/{self.prefix}"
+
+
+def address_query(*, version: int = 0, only_global: bool = False, to: str = "") -> list[str]:
+    """Return the command that lists addresses.
+
+    version: 4 or 6; 0 for both.
+    to: list only this address.
+    """
+    command = ["ip", "-json"]
+    if version:
+        command.append(f"-{version}")
+    command += ["address", "show"]
+    if only_global:
+        command += ["scope", "global"]
+    if to:
+        command += ["to", to]
+    return command
+
+
+def parse_interfaces(output: str) -> list[dict[str, Any]]:
+    """Return ip's object for each interface in the output of a query. Raises errors.Failed."""
+    try:
+        return [interface for interface in json.loads(output or "[]") if interface]
+    except ValueError:
+        raise errors.Failed("'ip -json address show' did not print valid JSON") from None
+
+
+def parse_addresses(output: str) -> list[OwnAddress]:
+    """Return the addresses in the output of a query. Raises errors.Failed."""
+    found = []
+    for interface in parse_interfaces(output):
+        for info in interface.get("addr_info", ()):
+            if info.get("local"):  # ip prints {} for an address that the query excludes
+                flags = bool(info.get("dynamic")), bool(info.get("secondary"))
+                found.append(
+                    OwnAddress(interface["ifname"], info["local"], info["prefixlen"], *flags)
+                )
+    return found
+
+
+def addresses(
+    machine: Machine, *, version: int = 0, only_global: bool = False, to: str = "",
+    timeout: float = TIMEOUT,
+) -> list[OwnAddress]:
+    """Return addresses of this machine; see address_query(). Raises errors.Failed."""
+    query = address_query(version=version, only_global=only_global, to=to)
+    return parse_addresses(os.fsdecode(machine.children.run(query, timeout=timeout).stdout))
+
+
 def interface_for(machine: Machine, address: str) -> str:
     """Return the interface that has an address, or would get it. Raises errors.Failed."""
     wanted = ipaddress.ip_address(address)
-    for name, own, prefix in _addresses(machine, wanted.version):
-        if wanted in ipaddress.ip_network(f"{own}/{prefix}", strict=False):
-            return name
+    for own in addresses(machine, version=wanted.version, only_global=True):
+        if wanted in ipaddress.ip_network(own.with_prefix, strict=False):
+            return own.interface
     # A provider's address is in no network of the machine, and arrives by the default route.
     if route := re.search(r" dev (\S+)", _ip(machine, "route", "get", STRANGER[wanted.version])):
         return route[1]
@@ -36,17 +103,16 @@ def interface_for(machine: Machine, address: str) -> str:
 
 def addresses_of(machine: Machine, interface: str) -> list[str]:
     """Return the global addresses of an interface. Raises errors.Failed."""
-    return [own for name, own, _ in _addresses(machine, 4) + _addresses(machine, 6)
-            if name == interface]
+    return [own.ip for own in _global_addresses(machine) if own.interface == interface]
 
 
 def by_interface(machine: Machine) -> dict[str, list[str]]:
     """Return the global addresses of each interface but the loopback. Raises errors.Failed."""
-    addresses: dict[str, list[str]] = {}
-    for name, own, _ in _addresses(machine, 4) + _addresses(machine, 6):
-        if name != "lo":
-            addresses.setdefault(name, []).append(own)
-    return addresses
+    found: dict[str, list[str]] = {}
+    for own in _global_addresses(machine):
+        if own.interface != "lo":
+            found.setdefault(own.interface, []).append(own.ip)
+    return found
 
 
 def outside_interfaces(machine: Machine, floating: Collection[str]) -> set[str]:
@@ -73,16 +139,17 @@ def own_sources(machine: Machine, floating: Collection[str]) -> list[str]:
     """Return the fixed address from which the machine reaches the Internet, for each family."""
     sources = []
     for version, stranger in STRANGER.items():
-        fixed = [own for _, own, _ in _addresses(machine, version) if own not in floating]
+        present = addresses(machine, version=version, only_global=True)
+        fixed = [own.ip for own in present if own.ip not in floating]
         route = _ip(machine, "route", "get", stranger).split()
         sources += [own for own in fixed if own in route][:1] or fixed[:1]
     return sources
 
 
-def _addresses(machine: Machine, version: int) -> list[tuple[str, str, str]]:
-    """Return the interface, the address and the prefix length of each global address."""
-    return re.findall(r"(?m)^\d+: (\S+) +inet6? ([^\s/]+)[^/\n]*/(\d+)",
-                      _ip(machine, f"-{version}", "-o", "address", "show", "scope", "global"))
+def _global_addresses(machine: Machine) -> list[OwnAddress]:
+    """Return the addresses of global scope, those of IPv4 first."""
+    ipv4 = addresses(machine, version=4, only_global=True)
+    return ipv4 + addresses(machine, version=6, only_global=True)
 
 
 def _ip(machine: Machine, *arguments: str) -> str:

@@ -15,7 +15,7 @@ import signal
 from typing import Any, Callable, Container, NamedTuple, TypeVar, Union
 
 from mailha.common import errors
-from mailha.node import editing, login_text, stalls
+from mailha.node import editing, login_text, routes, stalls
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, ChildResult, exit_error
 from mailha.node.machine import Machine
 from mailha.pair import calls, ssh
@@ -160,6 +160,13 @@ class Node:
     def has_program(self, name: str) -> bool:
         """Return True if a program is in the PATH."""
         return self.succeeds(shell(HAS_PROGRAM, name))
+
+    def addresses(
+        self, *, version: int = 0, only_global: bool = False, to: str = ""
+    ) -> list[routes.OwnAddress]:
+        """Return addresses of this node; see routes.address_query()."""
+        query = routes.address_query(version=version, only_global=only_global, to=to)
+        return routes.parse_addresses(self.run(query))
 
     def exists(self, path: str) -> bool:
         """Return True if a path exists."""

@@ -128,10 +128,9 @@ def is_routed(cib: Cib) -> bool:
 
 def with_prefix(machine: Machine, ip: str) -> str:
     """Return ADDRESS/PREFIX; "" unless it is a host's address in a network of this machine."""
-    rows = local(machine).run(["ip", "-oneline", "address", "show", "scope", "global"])
     address, prefixes = ipaddress.ip_address(ip), []
-    for row in rows.splitlines():
-        network = ipaddress.ip_interface(row.split()[3]).network
+    for own in local(machine).addresses(only_global=True):
+        network = ipaddress.ip_interface(own.with_prefix).network
         has_broadcast = network.version == 4 and network.num_addresses > 2
         if address in network and not (has_broadcast and address in (network[0], network[-1])):
             prefixes.append(network.prefixlen)

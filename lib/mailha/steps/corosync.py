@@ -78,11 +78,9 @@ class CommonNetwork(NamedTuple):
 def cards(host: Node) -> list[NetworkCard]:
     """Return the addresses of a machine. The interface of the default route comes first."""
     addresses = []
-    for link in _ip(host, "-4", "address", "show", "scope", "global"):
-        for info in link.get("addr_info", []):
-            if info.get("local") and not info.get("secondary"):
-                interface = ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}")
-                addresses.append(NetworkCard(link["ifname"], interface))
+    for own in host.addresses(version=4, only_global=True):
+        if not own.is_secondary:
+            addresses.append(NetworkCard(own.interface, ipaddress.IPv4Interface(own.with_prefix)))
     first = default_interface(host)
     return sorted(addresses, key=lambda card: card.name != first)
 

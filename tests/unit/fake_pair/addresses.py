@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import re
 
+from fake_machine import ip_listing
 from fake_pair.registry import on, program, remote, run_unchanged
 
 run_unchanged(
@@ -40,12 +41,12 @@ def ipv6_addresses(machine, command):
     return json.dumps([{"ifname": "eth0", "addr_info": [own]}])
 
 
-@program("ip", "-oneline", "address", "show", "to")
+@program("ip", "-json", "address", "show", "to")
 def own_address(machine, command):
     address = command.arguments[-1]
     if address not in machine.sockets.addresses:
-        return ""
-    return f"2: eth0 inet6 {address}/64" if ":" in address else f"2: eth0 inet {address}/24"
+        return "[]"
+    return ip_listing(f"{address}/64" if ":" in address else f"{address}/24")
 
 
 @program("ip", "neighbour", "show")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import time
 
+from fake_machine import ip_listing
 from fake_pair import isolation
 from fake_pair.registry import on, program, remote, replaces, script
 
@@ -72,11 +73,11 @@ def local_domains(machine, command):
     return "localhost, example.com\n"
 
 
-@program("ip", "-oneline", "address", "show")
+@program("ip", "-json", "address", "show")
 def addresses(machine, command):
     if command.arguments[3:] not in ([], ["scope", "global"]):
         return NotImplemented
-    return f"2: eth0    inet {machine.address}/24 scope global eth0\n"
+    return ip_listing(f"{machine.address}/24")
 
 
 @program("mailha", "alert", "test", "--here")

@@ -9,15 +9,15 @@ rule selects, one in another network namespace, and one that only the agent brin
 from __future__ import annotations
 
 import ipaddress
-import json
+import os
 import shlex
 from dataclasses import dataclass, field
 from typing import Any, Iterator, Mapping, Sequence
 
 from mailha.cluster.cib import Resource
-from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
+from mailha.node import routes
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.site.addresses.addresses import ip_of
@@ -66,11 +66,8 @@ def collect(machine: Machine, resources: Sequence[Resource]) -> dict[str, Interf
 
 
 def _links(machine: Machine) -> list[dict[str, Any]]:
-    output = machine.children.run(["ip", "-json", "address", "show"], timeout=TIMEOUT).stdout
-    try:
-        return [link for link in json.loads(output.decode("utf-8", "replace")) if link]
-    except ValueError:
-        raise errors.Failed("'ip -json address show' did not print valid JSON") from None
+    output = machine.children.run(routes.address_query(), timeout=TIMEOUT).stdout
+    return routes.parse_interfaces(os.fsdecode(output))
 
 
 def _is_in_network(link: Mapping[str, Any], address: str, floating: Sequence[str]) -> bool:

@@ -11,12 +11,11 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import zlib
 from typing import Mapping
 
 from mailha.common import errors
-from mailha.node import sockets
+from mailha.node import routes, sockets
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.site.docker import engine
@@ -77,9 +76,8 @@ def _sources(machine: Machine, site: Contents) -> list[str]:
 def _cards(machine: Machine, addresses: list[str]) -> dict[str, str]:
     cards = {}
     for address in addresses:
-        command = ["ip", "-oneline", "address", "show", "to", address]
-        if row := machine.children.run(command, timeout=TIMEOUT).stdout.split():
-            cards[address] = os.fsdecode(row[1])
+        if own := routes.addresses(machine, to=address, timeout=TIMEOUT):
+            cards[address] = own[0].interface
     return cards
 
 

@@ -225,7 +225,7 @@ def require_fresh(view: View, site: Site, nodes: Sequence[Node], *, is_resumed: 
         )
     for link in corosync_addresses(view, site.standby):
         addresses = resolve(here, link)
-        if not addresses or not new.run(["ip", "-oneline", "address", "show", "to", addresses[0]]):
+        if not addresses or not new.addresses(to=addresses[0]):
             raise errors.Failed(
                 f"{new.name} does not have {link}, its address in {corosync.FILE}",
                 remedy="give the new machine all addresses of the old one",

@@ -276,13 +276,15 @@ def _address_commands(
     for resource in enabled_resources:
         if is_address(resource):
             ip = ip_of(resource)
-            row = pair.active.run(["ip", "-oneline", "address", "show", "to", ip]).split()
-            if not row:
+            own = pair.active.addresses(to=ip)
+            if not own:
                 raise errors.Failed(
                     f"{pair.active.name} does not have the address {ip}; nothing was changed",
                     remedy="'mailha check' shows why",
                 )
-            yield ["address", row[3], row[1]], ["ip", "address", "delete", row[3], "dev", row[1]]
+            cidr = own[0].with_prefix
+            card = own[0].interface
+            yield ["address", cidr, card], ["ip", "address", "delete", cidr, "dev", card]
     if engine.is_mail_server(pair.site.contents):
         yield pair.active.call(docker.source_commands, listed=pair.site.contents.to_json())
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
-import json
 from typing import NamedTuple, Sequence, Union
 
 from mailha.cluster.cib import all_resources
@@ -68,13 +67,9 @@ def all_addresses(node: Node, *, only_static: bool = False) -> list[CardAddress]
 def global_addresses(node: Node, version: int, *, only_static: bool = False) -> list[CardAddress]:
     """Return a node's addresses of global scope. only_static: omit those from DHCP or SLAAC."""
     interfaces = []
-    listing = node.run(["ip", "-json", f"-{version}", "address", "show", "scope", "global"])
-    for card in json.loads(listing or "[]"):
-        for info in card.get("addr_info", []):
-            if info.get("local") and not (only_static and info.get("dynamic")):
-                interfaces.append(
-                    (card["ifname"], ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}"))
-                )
+    for own in node.addresses(version=version, only_global=True):
+        if not (only_static and own.is_dynamic):
+            interfaces.append((own.interface, ipaddress.ip_interface(own.with_prefix)))
     return interfaces
 
 
@@ -122,7 +117,7 @@ def require_free(nodes: Sequence[Node], address: str) -> None:
         if (
             answers_ping(node, address)
             or node.run(["ip", "neighbour", "show", "to", address, "nud", "reachable"])
-            or node.run(["ip", "-oneline", "address", "show", "to", address])
+            or node.addresses(to=address)
         ):
             raise errors.Failed(f"{address} is already in use", remedy="choose a free address")
 

@@ -79,8 +79,7 @@ def is_cluster_host(pair: Pair, host: str) -> bool:
     local_names = {*pair.site.ips, "localhost", "::1", "::", "0.0.0.0"}
     for node in pair.nodes:
         local_names.add(node.name.lower())
-        interfaces = node.run(["ip", "-oneline", "address", "show"])
-        local_names.update(re.findall(r"\binet6? ([^/\s]+)", interfaces))
+        local_names.update(own.ip for own in node.addresses())
     return any(name in local_names or re.fullmatch(r"127(\.\d+){3}", name) for name in names)
 
 
