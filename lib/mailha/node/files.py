@@ -245,13 +245,19 @@ def locked(machine: Machine, path: str, timeout: float, busy: Callable[[], error
     return lock
 
 
-def write_atomic(path: str, data: bytes, mode: int = 0o644) -> None:
+def write_atomic(path: str, data: bytes, mode: int = 0o644, *, dir_fd: int | None = None,
+                 owner: tuple[int, int] | None = None) -> None:
     """Replace a file atomically, so that a crash leaves either the old or the new content.
 
     mode: applied exactly, regardless of the umask (Pacemaker's is 026).
+    dir_fd: the open directory in which `path` is a name. Use it in a user's directory, which the
+        user could replace with a link.
+    owner: the uid and gid of the new file.
 
     Raises OSError, after removing the temporary file.
     """
+    if dir_fd is not None:
+        path = f"/proc/self/fd/{dir_fd}/{path}"
     directory, name = os.path.split(path)
     temporary = f"{directory}/.{name}.{os.getpid()}.new"
     _unlink(temporary)              # left over from a killed process with the same pid
@@ -260,6 +266,8 @@ def write_atomic(path: str, data: bytes, mode: int = 0o644) -> None:
         with open(descriptor, "wb") as file:
             file.write(data)
             file.flush()
+            if owner is not None:
+                os.fchown(descriptor, *owner)
             os.fchmod(descriptor, mode)
             labels.copy(path, descriptor)
             os.fsync(descriptor)

@@ -16,7 +16,8 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Iterable, Iterator, Mapping, NamedTuple
 
-from mailha.node import editor, labels, mounts, selinux
+from mailha.node import editor, mounts, selinux
+from mailha.node.files import write_atomic
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 
@@ -156,15 +157,4 @@ def _read_keys(directory: int, home: Home) -> str:
 
 
 def _write_keys(directory: int, home: Home, text: str) -> None:
-    temporary = f".{NAME}.new"
-    with suppress(FileNotFoundError):
-        os.unlink(temporary, dir_fd=directory)
-    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=directory),
-              "wb") as file:
-        file.write(os.fsencode(text))
-        file.flush()
-        os.fchown(file.fileno(), home.uid, home.gid)
-        labels.copy(f"/proc/self/fd/{directory}/{NAME}", file.fileno())
-        os.fsync(file.fileno())
-    os.rename(temporary, NAME, src_dir_fd=directory, dst_dir_fd=directory)
-    os.fsync(directory)
+    write_atomic(NAME, os.fsencode(text), 0o600, dir_fd=directory, owner=(home.uid, home.gid))
