@@ -12,7 +12,7 @@ import fcntl
 import os
 import stat
 import struct
-from typing import TYPE_CHECKING, Callable, Iterable
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping
 
 from mailha.common import errors, text_files
 from mailha.node import labels
@@ -344,6 +344,14 @@ def unpack(content: bytes, *, end: bool = True) -> list[str]:
     if lines[-2 if end else -1:] != (["end", ""] if end else [""]):
         raise ValueError("it is truncated")
     return lines[1:-2 if end else -1]
+
+
+def known_members(names: Iterable[str], members: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the members of a JSON object that this release knows. A later one may write more.
+
+    This is for the NamedTuples of the agents. mailha.node.documents builds a dataclass.
+    """
+    return {name: members[name] for name in names if name in members}
 
 
 def resource_path(directory: str, resource: str) -> str:

@@ -18,7 +18,7 @@ import os
 import re
 import struct
 import zlib
-from typing import Any, Iterable, Mapping
+from typing import Any, Mapping
 
 import mailha
 from mailha.common import errors
@@ -130,11 +130,6 @@ def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
         release_note = "" if release == mailha.__version__ else f" ({_releases(node, release)})"
         raise PeerFailed(f"{node}: {answer['error']}{release_note}", remedy=answer["remedy"])
     return answer
-
-
-def known_members(names: Iterable[str], message: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the members of a message that this release knows. A later release may send more."""
-    return {name: message[name] for name in names if name in message}
 
 
 def banner() -> bytes:

@@ -12,6 +12,7 @@ import json
 from typing import Any, Container, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
+from mailha.node.files import known_members
 from mailha.node.machine import Machine
 
 FILE = "/etc/mailha/site.json"
@@ -157,9 +158,9 @@ def parse(text: str) -> Contents:
             raise errors.Failed(f"{FILE} has format {members['format']}, but this release of "
                                 f"mailha reads format {FORMAT}",
                                 remedy="install the same release on both nodes")
-        members["units"] = [SiteUnit(**_known_members(SiteUnit._fields, unit))
+        members["units"] = [SiteUnit(**known_members(SiteUnit._fields, unit))
                             for unit in members["units"]]
-        return Contents(**_known_members(Contents._fields, members))
+        return Contents(**known_members(Contents._fields, members))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise Damaged(f"{FILE} is damaged: {error}", remedy="copy it from the other node") from None
 
@@ -190,8 +191,3 @@ def more_addresses(machine: Machine) -> list[str]:
         return list(read(machine).more_addresses)
     except errors.MailhaError:
         return []
-
-
-def _known_members(fields: Sequence[str], members: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the members that this release knows; a later release may write more."""
-    return {name: value for name, value in members.items() if name in fields}

@@ -33,6 +33,7 @@ from typing import Any, Callable, Container, Iterable, Mapping
 from mailha.common import errors
 from mailha.node import login_text
 from mailha.node.commands import ChildResult
+from mailha.node.files import known_members
 from mailha.node.machine import Machine
 from mailha.peering import peers, protocol
 from mailha.peering.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
@@ -130,9 +131,9 @@ class SyncRequest:
         try:
             entries = [SyncEntry.from_message(item) for item in message.get("entries", ())]
             values: dict[str, Any] = {
-                **protocol.known_members((member.name for member in fields(cls)), message),
+                **known_members((member.name for member in fields(cls)), message),
                 "selection": Selection.from_message(message.get("selection")),
-                **protocol.known_members(_IN_SELECTION, message["selection"]),
+                **known_members(_IN_SELECTION, message["selection"]),
                 "entries": {entry.path: entry for entry in entries},
                 "whole": frozenset(message.get("whole", ())),
                 "unknown": frozenset(message.get("unknown", ()))}

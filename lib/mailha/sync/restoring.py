@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Iterator
 
 from mailha.common import errors
-from mailha.node.files import failure
+from mailha.node.files import failure, known_members
 from mailha.node.machine import Machine
 from mailha.peering import peers, protocol
 from mailha.sync import control
@@ -37,7 +37,7 @@ def list_copies(machine: Machine, places: SyncPlaces, path: str,
         return KeptCopies(machine, places).listing(path)
     answer = PeerLink(machine, peers.find(machine, node)).query(
         "kept", places.resource, {"path": path}, protocol.COPIES, REPLY_TIMEOUT)
-    return [KeptCopy(**protocol.known_members(KeptCopy._fields, copy)) for copy in answer["copies"]]
+    return [KeptCopy(**known_members(KeptCopy._fields, copy)) for copy in answer["copies"]]
 
 
 def choose_copy(copies: list[KeptCopy], selector: str | None, path: str,

@@ -25,8 +25,8 @@ from typing import Any, Iterable, Mapping, NamedTuple
 
 from mailha.common import errors
 from mailha.node import mounts
+from mailha.node.files import known_members
 from mailha.node.machine import Machine
-from mailha.peering.protocol import known_members
 from mailha.sync.digests import DigestCache
 from mailha.sync.node_identity import Identity
 from mailha.sync.safe_paths import OPEN_DIRECTORY, SELINUX_LABEL, is_replicated_attribute, parent
