@@ -11,6 +11,7 @@ from test_check import MAIL, facts, findings_of, primitive, situation
 from mailha.check import companions, node
 from mailha.check.companions import CompanionFacts
 from mailha.cluster import cib
+from mailha.node.systemd import LIST_UNITS
 
 # The units of a new Debian 12 and of the cluster, with the state of each unit file.
 DEBIAN = """
@@ -51,7 +52,7 @@ def collect(more="", running=(), files=(), resources=MAIL):
         fake.systemd.add(name, FakeUnit(properties={"enabled": state}))
         if state == "enabled":
             fake.files.put(f"/etc/systemd/system/multi-user.target.wants/{name}", b"")
-    fake.children.answer(companions.LIST_ACTIVE, stdout="\n".join(
+    fake.children.answer(LIST_UNITS, stdout="\n".join(
         f"{name} loaded active running" for name in [*RUNNING, *running]).encode())
     for path in CRON:
         fake.files.put(path, b"0 3 * * * root maintenance\n")
@@ -151,7 +152,7 @@ def test_local_script_and_timer_are_collected():
 
 def test_listening_sockets_are_collected():
     fake = FakeMachine()
-    fake.children.answer(companions.LIST_ACTIVE, stdout=b"opendkim.service loaded active\n")
+    fake.children.answer(LIST_UNITS, stdout=b"opendkim.service loaded active\n")
     fake.systemd.add("opendkim.service", FakeUnit(properties={"enabled": "disabled"}))
     fake.processes.run(Program("/usr/sbin/opendkim", listens={
         ("127.0.0.1", 8891): Script(), "/run/opendkim/opendkim.sock": Script()}),

@@ -10,6 +10,7 @@ from test_check import CYRUS, GUARD, IP, MAIL, disk, facts, findings_of, group, 
 
 from mailha.check import companions, keepalive, postfix
 from mailha.cluster import cib
+from mailha.node.systemd import LIST_UNITS
 
 UNITS = ("postfix.service", "postfix@-.service")
 
@@ -18,7 +19,7 @@ def postfix_at(address="0.0.0.0", units=UNITS, resources=MAIL):
     """Return the companion services of a node whose Postfix listens at an address ("": none)."""
     machine = FakeMachine()
     running = units if address else ()
-    machine.children.answer(companions.LIST_ACTIVE, stdout="\n".join(
+    machine.children.answer(LIST_UNITS, stdout="\n".join(
         f"{name} loaded active running" for name in running).encode())
     for name in running:
         machine.systemd.add(name, FakeUnit(properties={"enabled": "enabled"}))

@@ -6,9 +6,10 @@ from configurations import configuration
 from fake_machine import FakeMachine, FakeUnit
 from test_check import GUARD, IP, disk, facts, findings_of, group, primitive, situation
 
-from mailha.check import companions, rules
+from mailha.check import rules
 from mailha.check.node import UnitFacts
 from mailha.cluster import cib
+from mailha.node.systemd import LIST_UNITS
 
 KOPANO = primitive("mail", "ocf:mailha:kopano", services="server dagent")
 BLUEMIND = primitive("mail", "ocf:mailha:bluemind", services="core")
@@ -24,7 +25,7 @@ def stray(resources, *, running=(), wanted_by=None):
     for name, target in wanted_by.items():
         machine.files.put(f"/etc/systemd/system/{target}.target.wants/{name}.service", b"")
     listing = "".join(f"{name}.service loaded active running\n" for name in running)
-    machine.children.answer(companions.LIST_ACTIVE, stdout=listing.encode())
+    machine.children.answer(LIST_UNITS, stdout=listing.encode())
     found = rules.collect(machine, cib.parse(configuration(resources=resources)), "alice", ROWS)
     assert not found.unknown
     return found.stray_units

@@ -30,3 +30,12 @@ def test_corosync_conf_has_one_parser():
 
 def test_addresses_are_listed_by_one_query():
     assert files_with(r'"addr(ess)?", "show"') == {"node/routes.py"}
+
+
+def test_systemctl_has_one_parser_and_one_test_for_an_active_unit():
+    assert files_with(r'"list-unit(s|-files)"') == {"node/systemd.py"}
+    assert files_with('"SYSTEMCTL_SKIP_SYSV=1"') == {"steps/units.py"}
+    # These tell "inactive" from "systemd does not answer", or go on after a timeout.
+    special = {"steps/configuration.py", "steps/watchdog.py", "tasks/unit.py"}
+    special.add("tasks/update/installing.py")
+    assert files_with('"is-active"') == {"node/systemd.py", "steps/units.py", *special}

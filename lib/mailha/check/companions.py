@@ -17,6 +17,7 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.common import text_files
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
+from mailha.node import systemd
 from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS, in_cluster
@@ -28,9 +29,6 @@ setup` writes the file on both nodes."""
 
 TIMEOUT = 10.0
 """Timeout for each systemd query, in seconds. systemd is slow on a busy machine."""
-
-LIST_ACTIVE = ("systemctl", "list-units", "--plain", "--no-legend", "--full",
-               "--type=service,timer", "--state=active")
 
 BOOT_LINK_DIRECTORIES = ("/etc/systemd/system", "/run/systemd/generator.late")
 """The directories with links to the units that start at boot. The second is for init scripts."""
@@ -199,8 +197,8 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
 
 def list_units(machine: Machine) -> UnitLists:
     """Return the active and the enabled units. Raises errors.Failed."""
-    output = machine.children.run(LIST_ACTIVE, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
-    active = {line.split()[0] for line in output.splitlines() if line.strip()}
+    active = {unit.name for unit in systemd.list_units(
+        machine.children, "--type=service,timer", "--state=active", timeout=TIMEOUT)}
     # Read the links directly: 'systemctl list-unit-files' takes seconds on a busy node.
     wanted: dict[str, set[str]] = {}
     for directory in BOOT_LINK_DIRECTORIES:

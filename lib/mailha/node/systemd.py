@@ -3,7 +3,10 @@
 
 While PID 1 re-executes itself (systemctl daemon-reexec, every systemd upgrade), connections break
 and systemd does not respond. That means "try again", never "not running" (Pacemaker pull requests
-3880 and 3927). systemctl fails immediately in this case, so it is retried until the timeout.
+3880 and 3927). systemctl fails immediately in this case, so Systemd retries it until the timeout.
+The functions list_units(), show() and is_active() ask only once.
+
+mailha.steps.units makes the same queries on a Node, with the parsers of this module.
 """
 
 from __future__ import annotations
@@ -144,9 +147,8 @@ class Systemd:
         """
         output = self._systemctl(self._deadline(timeout), "list-units", "--full", "--plain",
                                  "--no-legend", "--", *filter(_is_loadable, names))
-        rows = [line.split() for line in output.splitlines()]
-        return {row[0]: Unit(row[0], row[1], row[2], row[3]) for row in rows
-                if row[1:3] == ["loaded", "active"]}
+        return {unit.name: unit for unit in parse_units(output)
+                if unit.load == "loaded" and unit.active == "active"}
 
     def start(self, unit: str, *, timeout: float | None = None) -> str:
         """Queue a start without waiting. Return the job id, or "" if the job is already done."""
@@ -191,7 +193,7 @@ class Systemd:
     def state(self, *, timeout: float | None = None) -> str:
         """Return the state of the whole system: "running", "degraded", "starting", "stopping"..."""
         [properties] = self._show(("SystemState",), (), self._deadline(timeout))
-        return properties.get("SystemState", [""])[0]
+        return properties.get("SystemState", "")
 
     def _deadline(self, timeout: float | None) -> float:
         """Return the deadline for a call that starts now."""
@@ -203,19 +205,11 @@ class Systemd:
         return _job_of(self._show(("Id", "Job"), (unit,), deadline)[0])
 
     def _show(self, properties: Sequence[str], units: Sequence[str], deadline: float
-              ) -> list[dict[str, list[str]]]:
-        """Return the properties of each unit, or of the manager if no unit is given.
-
-        A property with several values (ExecStart) has one line for each value.
-        """
+              ) -> list[dict[str, str]]:
+        """Return the properties of each unit, or of the manager if no unit is given."""
         output = self._systemctl(deadline, "show", "--property=" + ",".join(properties), "--",
                                  *units)
-        results: list[dict[str, list[str]]] = []
-        for block in output.split("\n\n"):
-            results.append({})
-            for line in block.splitlines():
-                name, _, value = line.partition("=")
-                results[-1].setdefault(name, []).append(value)
+        results = parse_properties(output)
         if len(results) != (len(units) or 1):
             raise SystemdUnavailable(
                 f"systemctl returned {len(results)} units instead of {len(units)}")
@@ -254,6 +248,65 @@ class Systemd:
             time.sleep(pause)
 
 
+LIST_UNITS = ("systemctl", "list-units", "--plain", "--no-legend", "--full")
+LIST_UNIT_FILES = ("systemctl", "list-unit-files", "--plain", "--no-legend")
+
+
+def list_units(children: Children, *selection: str, timeout: float) -> list[Unit]:
+    """Return units with only their name and state. Raises ChildFailed.
+
+    selection: the options and patterns of 'systemctl list-units'.
+    """
+    return parse_units(os.fsdecode(children.run([*LIST_UNITS, *selection], timeout=timeout).stdout))
+
+
+def show(children: Children, names: Sequence[str], wanted: str, *, timeout: float
+         ) -> list[dict[str, str]]:
+    """Return properties of each unit. wanted: their names, with commas. Raises ChildFailed."""
+    if not names:
+        return []       # systemctl would show the manager
+    output = children.run(show_command(names, wanted), timeout=timeout).stdout
+    return [properties for properties in parse_properties(os.fsdecode(output)) if properties]
+
+
+def show_command(names: Sequence[str], wanted: str) -> list[str]:
+    """Return the command for show()."""
+    return ["systemctl", "show", f"--property={wanted}", "--", *names]
+
+
+def is_active(children: Children, unit: str, *, timeout: float) -> bool:
+    """Return True if systemd reports the unit as active. Raises ChildFailed after the timeout."""
+    result = children.run(["systemctl", "is-active", unit], timeout=timeout, accept=range(256))
+    return result.code == 0
+
+
+def parse_units(output: str) -> list[Unit]:
+    """Parse the output of LIST_UNITS."""
+    units = []
+    for line in output.splitlines():
+        if line.strip():
+            name, load, active, sub = [*line.split(), "", "", ""][:4]
+            units.append(Unit(name, load, active, sub))
+    return units
+
+
+def parse_unit_files(output: str) -> dict[str, str]:
+    """Parse the output of LIST_UNIT_FILES. Return a state such as "enabled" for each name."""
+    return {row[0]: row[1] for row in map(str.split, output.splitlines()) if len(row) > 1}
+
+
+def parse_properties(output: str) -> list[dict[str, str]]:
+    """Parse the output of 'systemctl show'. The lines of one property (ExecStart) are joined."""
+    results = []
+    for block in output.split("\n\n"):
+        properties: dict[str, str] = {}
+        for line in block.splitlines():
+            name, _, value = line.partition("=")
+            properties[name] = f"{properties[name]} {value}" if name in properties else value
+        results.append(properties)
+    return results
+
+
 _UNREACHABLE_PATTERN = "connect|timed out|broken pipe|activate|not provided"
 
 
@@ -272,20 +325,20 @@ def _parse_refusal(error: ChildFailed) -> UnitError | None:
                                          re.IGNORECASE) else UnitError(reason)
 
 
-def _job_of(properties: dict[str, list[str]]) -> str:
+def _job_of(properties: dict[str, str]) -> str:
     """Return the id of the job that is queued for a unit, or ""."""
-    number = properties.get("Job", [""])[0]
+    number = properties.get("Job", "")
     return "" if number == "0" else number
 
 
-def _parse_unit(name: str, properties: dict[str, list[str]], job: str) -> Unit:
+def _parse_unit(name: str, properties: dict[str, str], job: str) -> Unit:
     """Build a Unit from 'systemctl show', which omits properties that the unit type lacks."""
 
     def value(key: str, default: str = "") -> str:
-        return properties.get(key, [""])[0] or default
+        return properties.get(key) or default
 
     def commands(key: str) -> list[list[str]]:
-        found = re.findall(r"\{ path=(.*?) ; argv\[\]=(.*?) ; ", "\n".join(properties.get(key, ())))
+        found = re.findall(r"\{ path=(.*?) ; argv\[\]=(.*?) ; ", value(key))
         return [[path, *arguments.split(" ")[1:]] for path, arguments in found]
 
     return Unit(value("Id", name), value("LoadState"), value("ActiveState"), value("SubState"), job,

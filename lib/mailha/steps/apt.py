@@ -12,6 +12,7 @@ import shutil
 from typing import Any, Iterator, Sequence
 
 from mailha.common import errors
+from mailha.node import systemd
 from mailha.node.commands import ENVIRONMENT, ChildResult
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
@@ -220,7 +221,7 @@ def running_units(machine: Machine, packages: list[str]) -> list[str]:
     paths = _output(machine, "dpkg-query", "--listfiles", *packages) if packages else ""
     units = re.findall(r"(?m)/systemd/system/([^/@\n]+\.(?:service|timer|socket))$", paths)
     return [unit for unit in sorted(set(units))
-            if not _run(machine, "systemctl", "is-active", unit).code]
+            if systemd.is_active(machine.children, unit, timeout=TIMEOUT)]
 
 
 def _make_directory(machine: Machine) -> None:

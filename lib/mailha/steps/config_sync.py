@@ -13,6 +13,7 @@ from mailha.pair.ssh import key_options
 from mailha.pair.waiting import wait_until
 from mailha.peering import peers
 from mailha.site.model.model import Pair
+from mailha.steps import units
 from mailha.steps.configuration import SCAN_TIMEOUT
 from mailha.steps.step import Step
 
@@ -61,7 +62,7 @@ def _ssh_destination(node: Node, address: str) -> tuple[str, str]:
 
 def _sshd_port(node: Node, preferred: str) -> str:
     """Return a port of a node's SSH server, for which systemd may listen."""
-    if node.succeeds(["systemctl", "is-active", "--quiet", "ssh.socket"]):
+    if units.is_active(node, "ssh.socket"):
         output = node.run(["systemctl", "show", "--property=Listen", "ssh.socket"])
     else:
         output = node.attempt(["sshd", "-T"]).stdout  # fails without /run/sshd, or without OpenSSH

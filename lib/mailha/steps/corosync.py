@@ -16,6 +16,7 @@ from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import NO_SUCH_PROGRAM, Node
 from mailha.pair.waiting import wait_until
+from mailha.steps import units
 from mailha.steps.step import Step
 
 FILE = "/etc/corosync/corosync.conf"
@@ -335,19 +336,17 @@ class StartCluster(Step):
 
     def done(self) -> bool:
         """Return True if both units are enabled and active."""
-        return all(self._is("enabled", unit) and self._is("active", unit) for unit in UNITS)
+        node = self.node
+        return all(units.is_enabled(node, unit) and units.is_active(node, unit) for unit in UNITS)
 
     def apply(self) -> None:
         """Enable and start both units."""
         for unit in UNITS:
-            if not self._is("enabled", unit):
+            if not units.is_enabled(self.node, unit):
                 # update-rc.d fails for Pacemaker's init script, which has no run levels.
-                enable = ["env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "enable", "--quiet", unit]
+                enable = [*units.NATIVE_SYSTEMCTL, "enable", "--quiet", unit]
                 self.node.run(enable, timeout=STOP_TIMEOUT)
         self.node.run(["systemctl", "start", *UNITS], timeout=STOP_TIMEOUT)
-
-    def _is(self, state: str, unit: str) -> bool:
-        return self.node.succeeds(["systemctl", f"is-{state}", "--quiet", unit])
 
 
 class DelayBoot(Step):

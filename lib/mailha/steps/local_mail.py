@@ -15,6 +15,7 @@ from mailha.products import programs
 from mailha.products.programs import Program
 from mailha.site.inventory import missing_settings
 from mailha.site.model.model import Pair
+from mailha.steps import units
 from mailha.steps.step import Step
 
 
@@ -37,7 +38,7 @@ class RelayLocalMail(Step):
     def done(self) -> bool:
         """Return True if the site has no MTA that can relay, or the relay is ready."""
         for unit, file in (row.relay for row in self._rows):
-            is_enabled = self.node.succeeds(["systemctl", "is-enabled", "--quiet", unit])
+            is_enabled = units.is_enabled(self.node, unit)
             if not is_enabled or not self.node.exists(file):
                 return False
         return True

@@ -12,6 +12,7 @@ import os
 from typing import Collection, Iterator, Sequence
 
 from mailha.cluster import boot_order
+from mailha.node import systemd
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node, NodeUnreachable, local
@@ -70,16 +71,25 @@ def running(node: Node, names: Collection[str]) -> list[str]:
     """Return the named units that are active. A template stands for its instances."""
     if not names:
         return []
-    command = ["systemctl", "list-units", "--plain", "--no-legend", "--full"]
     states = "--state=active,activating,reloading,deactivating"
-    table = node.run([*command, states, "--", *map(unit_guards.pattern, names)])
-    return _first_column(table)
+    table = node.run([*systemd.LIST_UNITS, states, "--", *map(unit_guards.pattern, names)])
+    return [unit.name for unit in systemd.parse_units(table)]
+
+
+def is_active(node: Node, name: str) -> bool:
+    """Return True if systemd reports the unit as active."""
+    return node.succeeds(["systemctl", "is-active", "--quiet", name])
+
+
+def is_enabled(node: Node, name: str) -> bool:
+    """Return True if the unit is enabled, or needs no enabling, as a static unit."""
+    return node.succeeds(["systemctl", "is-enabled", "--quiet", name])
 
 
 def enabled(node: Node, names: Collection[str]) -> list[str]:
     """Return the named units that start at boot."""
-    command = ["systemctl", "list-unit-files", "--plain", "--no-legend", "--state=enabled"]
-    return _first_column(node.run([*command, *names], accept=(0, 1)))  # 1 if there is none
+    command = [*systemd.LIST_UNIT_FILES, "--state=enabled", *names]
+    return list(systemd.parse_unit_files(node.run(command, accept=(0, 1))))  # 1 if there is none
 
 
 def properties(node: Node, names: Collection[str], *wanted: str) -> dict[str, dict[str, str]]:
@@ -87,11 +97,8 @@ def properties(node: Node, names: Collection[str], *wanted: str) -> dict[str, di
     names = [name for name in names if "@." not in name]
     if not names:
         return {}
-    output = node.run(["systemctl", "show", f"--property=Id,{','.join(wanted)}", "--", *names])
-    result = {}
-    for name, block in zip(names, output.split("\n\n")):
-        result[name] = dict(line.split("=", 1) for line in block.splitlines())
-    return result
+    output = node.run(systemd.show_command(names, f"Id,{','.join(wanted)}"))
+    return dict(zip(names, systemd.parse_properties(output)))
 
 
 @remote("units.enable")
@@ -140,17 +147,14 @@ def disable(node: Node, names: Collection[str]) -> list[str]:
         script = f"/etc/init.d/{name.removesuffix('.service')}"
         if state in ("enabled", "generated") and node.exists(script):
             scripts.append(name)
-    command = ["systemctl", "disable", "--quiet", "--"]
+    command = ["disable", "--quiet", "--"]
     if native:
-        node.run(["env", "SYSTEMCTL_SKIP_SYSV=1", *command, *native], timeout=STOP_TIMEOUT)
+        node.run([*NATIVE_SYSTEMCTL, *command, *native], timeout=STOP_TIMEOUT)
     # A package's upgrade starts a service whose init script is enabled, even if its unit is not.
     for name in scripts:
-        node.attempt([*command, name], timeout=STOP_TIMEOUT)  # fails for one without run levels
+        # This fails for a script without run levels.
+        node.attempt(["systemctl", *command, name], timeout=STOP_TIMEOUT)
     return sorted({*native, *scripts})
-
-
-def _first_column(table: str) -> list[str]:
-    return [row.split()[0] for row in table.splitlines() if row.strip()]
 
 
 def reload(node: Node) -> None:
@@ -239,10 +243,11 @@ class StartOnBoth(Uncommitted):
     def apply(self) -> None:
         """Enable and restart the units."""
         names = self._added or self.site.contents.both
-        enable = ["systemctl", "enable", "--quiet", "--", *names]
+        enable = ["enable", "--quiet", "--", *names]
         # Enable an init script only if the service has no native unit.
-        if not self.node.succeeds(["env", "SYSTEMCTL_SKIP_SYSV=1", *enable], timeout=STOP_TIMEOUT):
-            self.node.attempt(enable, timeout=STOP_TIMEOUT)  # a generated unit cannot be enabled
+        if not self.node.succeeds([*NATIVE_SYSTEMCTL, *enable], timeout=STOP_TIMEOUT):
+            # A generated unit cannot be enabled.
+            self.node.attempt(["systemctl", *enable], timeout=STOP_TIMEOUT)
         self.node.run(["systemctl", "restart", "--", *names], timeout=STOP_TIMEOUT)
 
 

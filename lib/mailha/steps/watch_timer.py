@@ -17,6 +17,7 @@ from mailha.pair.paths import WATCH_BEFORE
 from mailha.site.model.model import Pair
 from mailha.site.records import watch_settings
 from mailha.site.records.watch_settings import FILE, LINK, MODE, TIMER, WatchSettings
+from mailha.steps import units
 from mailha.steps.step import Step
 
 SERVICE = TIMER.replace(".timer", ".service")
@@ -82,7 +83,7 @@ class StartTimer(Step):
         """Return True if the timer is enabled and active."""
         if not self.node.exists(LINK):
             return False
-        return self.node.succeeds(["systemctl", "is-active", "--quiet", TIMER])
+        return units.is_active(self.node, TIMER)
 
     def apply(self) -> None:
         """Start the timer. A failed probe does not fail the step: `mailha status` reports it."""

@@ -22,7 +22,6 @@ from mailha.site.hardware import kernel_modules
 from mailha.site.hardware.kernel_modules import DRIVER_FILE, SYSFS
 from mailha.steps import corosync, fencing, packages, units, witness
 from mailha.steps.step import Step
-from mailha.steps.witness import SYSTEMCTL
 
 DEVICE = SbdSettings().device
 
@@ -90,12 +89,12 @@ def settings(node: Node) -> SbdSettings | None:
 
 def is_running(node: Node) -> bool:
     """Return True if sbd is running on a node."""
-    return node.succeeds(["systemctl", "is-active", "--quiet", "sbd"])
+    return units.is_active(node, "sbd")
 
 
 def disable(node: Node) -> None:
     """Keep sbd from starting with the cluster."""
-    node.attempt([*SYSTEMCTL, "disable", "--quiet", "sbd"])  # it may not be installed
+    node.attempt([*units.NATIVE_SYSTEMCTL, "disable", "--quiet", "sbd"])  # it may not be installed
     node.run(["sync"])
 
 
@@ -364,11 +363,11 @@ class StopPacemaker(Step):
 
     def done(self) -> bool:
         """Return True if Pacemaker is stopped and sbd is disabled."""
-        is_active = self.node.succeeds(["systemctl", "is-active", "--quiet", "pacemaker"])
+        is_active = units.is_active(self.node, "pacemaker")
         return not is_active and not self.node.exists(watchdog.LINK)
 
     def apply(self) -> None:
         """Stop and disable Pacemaker and sbd."""
-        self.node.run([*SYSTEMCTL, "disable", "--quiet", "pacemaker"])
+        self.node.run([*units.NATIVE_SYSTEMCTL, "disable", "--quiet", "pacemaker"])
         self.node.run(["systemctl", "stop", "pacemaker"], timeout=corosync.STOP_TIMEOUT)
         disable(self.node)

@@ -11,7 +11,7 @@ import re
 from mailha.cluster import quorum, watchdog
 from mailha.pair.copying import rsync
 from mailha.pair.node import NO_SUCH_PROGRAM, Node
-from mailha.steps import corosync
+from mailha.steps import corosync, units
 
 UNIT = "corosync-qdevice"
 PORT = 5403
@@ -29,13 +29,10 @@ CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 VOTE_TIMEOUT = 90.0
 """Seconds to wait until the witness votes for both nodes."""
 
-SYSTEMCTL = ("env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl")
-"""Enables or disables a unit, and ignores the init script of the same name."""
-
 
 def enable(node: Node) -> None:
     """Start corosync-qdevice at each boot, and with each start of Corosync."""
-    node.run([*SYSTEMCTL, "enable", "--quiet", "--no-reload", UNIT])
+    node.run([*units.NATIVE_SYSTEMCTL, "enable", "--quiet", "--no-reload", UNIT])
     node.run(["systemctl", "add-wants", "--quiet", "corosync.service", UNIT])
     node.run(["sync"])
 
@@ -43,7 +40,7 @@ def enable(node: Node) -> None:
 def disable(node: Node) -> None:
     """Stop and disable corosync-qdevice, if it is installed."""
     node.attempt(["systemctl", "stop", UNIT])
-    node.attempt([*SYSTEMCTL, "disable", "--quiet", UNIT])
+    node.attempt([*units.NATIVE_SYSTEMCTL, "disable", "--quiet", UNIT])
     node.run(["sync"])
 
 

@@ -29,7 +29,7 @@ from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 from mailha.cluster import cib, constraints, pacemaker
 from mailha.cluster.pacemaker import Status
 from mailha.common import activity, errors
-from mailha.node import mounts
+from mailha.node import mounts, systemd
 from mailha.node.commands import ChildResult
 from mailha.node.libc import memory_file
 from mailha.node.machine import Machine
@@ -389,14 +389,7 @@ class Backup:
                 child.kill()  # a child might not have entered its scope yet
 
     def _is_cleanup_service_running(self) -> bool:
-        return (
-            self._machine.children.run(
-                ["systemctl", "is-active", self._plan.unit],
-                timeout=QUERY_TIMEOUT,
-                accept=range(256),
-            ).code
-            == 0
-        )
+        return systemd.is_active(self._machine.children, self._plan.unit, timeout=QUERY_TIMEOUT)
 
     def _stop_services(self) -> None:
         """Ban the services from all nodes, and wait until they have stopped."""

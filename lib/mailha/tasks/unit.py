@@ -27,7 +27,7 @@ from mailha.node.machine import Machine
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.site.agents import monitor_pause
-from mailha.steps import progress, runner
+from mailha.steps import progress, runner, units
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
 
@@ -302,7 +302,7 @@ def hand_over(machine: Machine, other: Node, arguments: Sequence[str], event: st
 
 def wait_for_predecessor(other: Node) -> None:
     """Wait until the other node's unit, which handed over the task, has cleaned up and ended."""
-    wait_until(TIMEOUT, lambda: not other.succeeds(["systemctl", "--quiet", "is-active", UNIT]))
+    wait_until(TIMEOUT, lambda: not units.is_active(other, UNIT))
 
 
 def follow(machine: Machine, show: Reporter, started: TaskRecord | None = None) -> None:

@@ -13,6 +13,7 @@ import shutil
 import signal
 from typing import Callable
 
+from mailha.node import systemd
 from mailha.node.cgroups import default_path
 from mailha.node.files import failure
 from mailha.node.machine import Machine
@@ -118,12 +119,10 @@ def _update_copy(machine: Machine, path: str) -> bool:
 
 def _masters(machine: Machine) -> list[tuple[str, Process]]:
     """Return the master process of each started instance, with its unit."""
-    command = ["systemctl", "list-units", "--state=active", "--plain", "--no-legend", "--full"]
-    command += ["postfix.service", "postfix@*.service"]
-    output = os.fsdecode(machine.children.run(command, timeout=TIMEOUT).stdout)
+    selection = ("--state=active", "postfix.service", "postfix@*.service")
     masters = []
-    for line in output.splitlines():
-        unit = line.split()[0]
+    for listed in systemd.list_units(machine.children, *selection, timeout=TIMEOUT):
+        unit = listed.name
         for pid in machine.cgroups.processes(default_path(unit)):
             process = machine.processes.read(pid)
             if process and process.executable.endswith("/master"):

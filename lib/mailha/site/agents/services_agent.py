@@ -22,7 +22,7 @@ from mailha.agent.values import Choice
 from mailha.cluster import renames
 from mailha.cluster.manual_calls import join_cluster
 from mailha.common import errors
-from mailha.node import deliveries
+from mailha.node import deliveries, systemd
 from mailha.node.cgroups import default_path
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
@@ -325,10 +325,9 @@ def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]
     """Return the units that are not inactive, or that have left a process behind."""
     if not patterns:
         return []
-    output = machine.children.run(
-        ["systemctl", "list-units", "--all", "--plain", "--no-legend", "--full", "--", *patterns],
-        timeout=max(1.0, call.time_left())).stdout.decode("utf-8", "replace")
-    states = {row[0]: row[2] for row in map(str.split, output.splitlines()) if len(row) > 2}
+    listed = systemd.list_units(machine.children, "--all", "--", *patterns,
+                                timeout=max(1.0, call.time_left()))
+    states = {unit.name: unit.active for unit in listed}
     return [name for name in dict.fromkeys([*states, *patterns])
             if states.get(name, "inactive") not in ("inactive", "failed")
             or machine.cgroups.populated(default_path(name))]

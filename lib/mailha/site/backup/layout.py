@@ -15,7 +15,7 @@ from mailha.cluster.disks import FILESYSTEM, filesystems
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.cluster.pacemaker import Status
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import mounts, systemd
 from mailha.node.machine import Machine
 from mailha.products.catalog import of_resource
 from mailha.products.database_servers import PACEMAKER
@@ -230,11 +230,10 @@ def paths(machine: Machine, members: Sequence[Resource], site: Contents, points:
 
 def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> list[DatabaseDump]:
     """Return the databases running here, and the site's databases that should be running."""
-    running = machine.children.run(
-        ["systemctl", "list-units", "--plain", "--no-legend", "--full", "--state=running", "--",
-         *(pattern for dump in DUMPS for pattern in dump.units)],
-        timeout=QUERY_TIMEOUT).stdout.decode()
-    units = {*(line.split()[0] for line in running.splitlines() if line.strip()),
+    running = systemd.list_units(machine.children, "--state=running", "--",
+                                 *(pattern for dump in DUMPS for pattern in dump.units),
+                                 timeout=QUERY_TIMEOUT)
+    units = {*(unit.name for unit in running),
              *(unit.name for unit in site.units if unit.daemon)}
     if site.group:      # with a site list, a database outside it belongs to the machine
         patterns = [*map(unit_guards.pattern, site.guarded), *(unit.name for unit in site.units)]

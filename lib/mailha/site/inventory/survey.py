@@ -12,6 +12,7 @@ from typing import Any, Collection, Iterator, Mapping, Sequence
 from mailha.cluster.cib import Cib
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
+from mailha.node import systemd
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
@@ -230,11 +231,12 @@ def _needs_database(machine: Machine, server: Product | None, strict: bool) -> b
 def _unit_files(machine: Machine, products: Sequence[Product]) -> list[str]:
     """Return the units of these products, including those that only a target starts."""
     patterns = [pattern for used in products for pattern in (*used.units, *used.other_units)]
-    output = machine.children.run(["systemctl", "list-unit-files", "--plain", "--no-legend", "--",
-                                   *patterns], timeout=TIMEOUT, accept=(0, 1)).stdout \
-        if patterns else b""
-    return [row[0] for row in map(str.split, os.fsdecode(output).splitlines())
-            if row[1:] and row[1] not in ("alias", "masked")]
+    if not patterns:
+        return []
+    output = machine.children.run([*systemd.LIST_UNIT_FILES, "--", *patterns], timeout=TIMEOUT,
+                                  accept=(0, 1)).stdout
+    states = systemd.parse_unit_files(os.fsdecode(output))
+    return [name for name, state in states.items() if state not in ("alias", "masked")]
 
 
 @remote("survey.count_files")

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from mailha.common import errors
+from mailha.node import systemd
 from mailha.node.machine import Machine
 from mailha.node.open_files import of_descriptors
 from mailha.services.contents import SERVICES, SiteUnit
@@ -94,9 +95,9 @@ def ports_of(listens: Iterable[str]) -> set[int]:
 
 def find(machine: Machine, database: PackageDatabase) -> list[InventoryUnit]:
     """Return the units that are active or start at boot. Raises errors.Failed."""
-    output = _systemctl(machine, "list-units", "--plain", "--no-legend", "--full",
-                        "--type=service,socket,timer,path", "--state=active,activating,reloading")
-    names = {line.split()[0] for line in output.splitlines() if line.strip()}
+    names = {unit.name for unit in systemd.list_units(
+        machine.children, "--type=service,socket,timer,path", "--state=active,activating,reloading",
+        timeout=TIMEOUT)}
     # list-unit-files is not used: systemd reads each file, which takes seconds on a busy node.
     enabled = {name for directory in ENABLED_DIRECTORIES for wants in machine.files.names(directory)
                if wants.endswith((".target.wants", ".target.requires"))
@@ -230,16 +231,6 @@ def _socket_listeners(properties: Mapping[str, str]) -> list[str]:
         if properties["ActiveState"] == "active" else []
 
 
-def show(machine: Machine, names: Sequence[str], wanted: str) -> Iterator[dict[str, str]]:
-    """Yield the wanted properties of each unit; the values of a repeated property are joined."""
-    output = _systemctl(machine, "show", f"--property={wanted}", "--", *names) if names else ""
-    for block in filter(str.strip, output.split("\n\n")):
-        properties: dict[str, str] = {}
-        for line in block.splitlines():
-            name, _, value = line.partition("=")
-            properties[name] = f"{properties[name]} {value}" if name in properties else value
-        yield properties
-
-
-def _systemctl(machine: Machine, *arguments: str) -> str:
-    return os.fsdecode(machine.children.run(["systemctl", *arguments], timeout=TIMEOUT).stdout)
+def show(machine: Machine, names: Sequence[str], wanted: str) -> list[dict[str, str]]:
+    """Return systemd.show() with the timeout of the inventory."""
+    return systemd.show(machine.children, names, wanted, timeout=TIMEOUT)

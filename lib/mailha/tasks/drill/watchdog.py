@@ -24,6 +24,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.node import CommandFailed, Node, local
+from mailha.steps import units
 
 UNIT = "mailha-drill.service"
 
@@ -105,7 +106,7 @@ def _deregister_levels(here: Node, target: str, skipped_levels: dict[int, list[s
 
 def _suspend_sbd(node: Node) -> None:
     """Keep sbd from feeding the watchdog until UNIT ends."""
-    if not node.succeeds(["systemctl", "is-active", "--quiet", sbd.UNIT]):
+    if not units.is_active(node, sbd.UNIT):
         raise CommandFailed(f"on {node.name}: sbd is not running")
     _run_later(node, RESET_TIMEOUT, [["systemctl", "kill", "--signal=SIGCONT", sbd.UNIT]])
     node.run(["systemctl", "kill", "--signal=SIGSTOP", sbd.UNIT])

@@ -7,10 +7,10 @@ from mailha.cluster.watchdog import LINK
 from mailha.common import errors
 from mailha.pair.node import Node
 from mailha.site.model.model import WITNESS, Pair
-from mailha.steps import blocks, watchdog, witness
+from mailha.steps import blocks, units, watchdog, witness
 from mailha.steps.step import Step
 from mailha.steps.watchdog_config import NONE, installation_steps, read_config
-from mailha.steps.witness import SYSTEMCTL, UNIT
+from mailha.steps.witness import UNIT
 
 
 def require_same_disk(pair: Pair, device: str) -> None:
@@ -57,7 +57,7 @@ class EnableSbd(Step):
 
     def apply(self) -> None:
         """Enable the unit."""
-        self.node.run([*SYSTEMCTL, "enable", "--quiet", "sbd"])
+        self.node.run([*units.NATIVE_SYSTEMCTL, "enable", "--quiet", "sbd"])
         self.node.run(["sync"])
 
 

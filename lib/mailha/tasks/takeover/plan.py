@@ -15,6 +15,7 @@ from mailha.pair.node import local
 from mailha.pair.waiting import wait_until
 from mailha.status import gather
 from mailha.status.gather import View
+from mailha.steps import units
 from mailha.steps.roles import QUERY_TIMEOUT, SetService
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
@@ -44,7 +45,7 @@ def wait_for_boot(machine: Machine, say: Reporter) -> None:
         # Look for the job first. In the other order, a job that ends in between would be missed.
         if "pacemaker" in node.run(["systemctl", "list-jobs"]):
             return True
-        return node.succeeds(["systemctl", "--quiet", "is-active", "pacemaker"])
+        return units.is_active(node, "pacemaker")
 
     if is_starting():
         say("Waiting for the cluster to start on this node. That takes about a minute.")

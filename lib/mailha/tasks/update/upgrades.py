@@ -14,7 +14,7 @@ from typing import Mapping, NamedTuple
 from mailha.common import errors
 from mailha.node import networkd
 from mailha.pair.node import Node
-from mailha.steps import apt
+from mailha.steps import apt, units
 
 REBOOT_FLAG = "/run/reboot-required"
 
@@ -110,7 +110,7 @@ def offer(node: Node, *, is_full: bool = False) -> UpgradeOffer:
         kept_back[1].split() if kept_back else [],
         system[1] if system else "",
         node.exists(REBOOT_FLAG),
-        node.succeeds(["systemctl", "is-active", "--quiet", networkd.UNIT]),
+        units.is_active(node, networkd.UNIT),
         re.findall(r"(?m)^Remv (\S+)", output),
     )
 

@@ -21,8 +21,8 @@ from mailha.node.sockets import canonical
 from mailha.pair.access import key_expiry
 from mailha.pair.node import NO_SUCH_PROGRAM, local
 from mailha.peering import peers
-from mailha.steps import packages
-from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN, SYSTEMCTL
+from mailha.steps import packages, units
+from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN
 
 UNIT = "corosync-qnetd"
 DATABASE = "/etc/corosync/qnetd/nssdb"
@@ -92,7 +92,7 @@ def start(machine: Machine) -> None:
         packages.install_named(machine, [UNIT])
     if not here.exists(f"{DATABASE}/qnetd-cacert.crt"):
         here.run(["corosync-qnetd-certutil", "-i"], timeout=START_TIMEOUT)
-    here.run([*SYSTEMCTL, "enable", "--quiet", UNIT])
+    here.run([*units.NATIVE_SYSTEMCTL, "enable", "--quiet", UNIT])
     here.run(["sync"], timeout=START_TIMEOUT)
     here.run(["systemctl", "start", UNIT], timeout=START_TIMEOUT)
 

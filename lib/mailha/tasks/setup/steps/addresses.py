@@ -274,7 +274,7 @@ class ReloadMta(Step):
                 self._run("systemctl", "reload", unit)
 
     def _is_running(self, unit: str) -> bool:
-        return self.node.succeeds(["systemctl", "is-active", "--quiet", unit])
+        return units.is_active(self.node, unit)
 
     def _run(self, *argv: str) -> str:
         return self.node.run(argv, timeout=units.RELOAD_TIMEOUT)

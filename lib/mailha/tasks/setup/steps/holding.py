@@ -33,7 +33,7 @@ def hold_units(node: Node, names: Sequence[str]) -> None:
     """Stop units, so that no socket, timer or monitor can start them."""
     for name in names:
         node.write(f"{RUNTIME_UNITS}/{name}.d/{DROP_IN}", NEVER_START)
-    node.run(["systemctl", "daemon-reload"], timeout=units.RELOAD_TIMEOUT)
+    units.reload(node)
     units.stop(node, names)
 
 
@@ -41,7 +41,7 @@ def release_units(node: Node) -> None:
     """Allow all held units to start again, including those of a run that was killed."""
     directories = [name for name in node.names(RUNTIME_UNITS) if name.endswith(".d")]
     node.remove(*(f"{RUNTIME_UNITS}/{directory}/{DROP_IN}" for directory in directories))
-    node.run(["systemctl", "daemon-reload"], timeout=units.RELOAD_TIMEOUT)
+    units.reload(node)
 
 
 @contextlib.contextmanager

@@ -20,7 +20,7 @@ from mailha.site.model import model
 from mailha.site.model.model import Site
 from mailha.site.render import render_fencing
 from mailha.site.render.patch import Patch
-from mailha.steps import cluster, corosync, disk, drbd, transitions, witness
+from mailha.steps import cluster, corosync, disk, drbd, transitions, units, witness
 from mailha.steps.step import Step
 from mailha.steps.watchdog import StopCheck, holders, is_running, settings
 
@@ -90,7 +90,7 @@ class _RestartPacemaker(Step):
         node = self.node
         wait_until(
             2 * corosync.STOP_TIMEOUT,
-            lambda: not node.succeeds(["systemctl", "is-active", "--quiet", RESTART_UNIT]),
+            lambda: not units.is_active(node, RESTART_UNIT),
         )
         if self.done():
             return

@@ -286,7 +286,7 @@ class WriteSiteUnit(Step):
 
     def done(self) -> bool:
         """Return True if the unit is enabled."""
-        return self.node.succeeds(["systemctl", "is-enabled", "--quiet", SINGLE_UNIT])
+        return units.is_enabled(self.node, SINGLE_UNIT)
 
     def apply(self) -> None:
         """Write the script, the unit, and the drop-in of each service."""

@@ -29,7 +29,7 @@ from mailha.pair.node import TIMEOUT, CommandFailed, Node
 from mailha.pair.paths import KEY, KNOWN_HOSTS
 from mailha.pair.waiting import wait_until
 from mailha.peering.ssh import client
-from mailha.steps import corosync, witness
+from mailha.steps import corosync, units, witness
 from mailha.steps.step import Step
 from mailha.steps.witness import AUTHORITY, DATABASE, PORT, SIGN, SIGNED_BY, UNIT, VOTE_TIMEOUT
 
@@ -209,9 +209,7 @@ class AddVote(Step):
                 node.run(["systemctl", "start", UNIT])
         if wait_until(VOTE_TIMEOUT, self.done):
             return
-        if not any(
-            node.succeeds(["systemctl", "is-active", "--quiet", "sbd"]) for node in self._nodes
-        ):
+        if not any(units.is_active(node, "sbd") for node in self._nodes):
             _reload(self._nodes, corosync.TWO_NODES)
         raise errors.Failed(
             f"the witness {self._host} did not vote within {VOTE_TIMEOUT:.0f} s",
