@@ -39,3 +39,8 @@ def test_systemctl_has_one_parser_and_one_test_for_an_active_unit():
     special = {"steps/configuration.py", "steps/watchdog.py", "tasks/unit.py"}
     special.add("tasks/update/installing.py")
     assert files_with('"is-active"') == {"node/systemd.py", "steps/units.py", *special}
+
+
+def test_one_function_builds_an_ssh_login():
+    """The fence agents have their own, because they are shipped without peering/."""
+    assert files_with("ConnectTimeout=|ControlMaster=") == {"peering/ssh.py", "fencing/ssh.py"}

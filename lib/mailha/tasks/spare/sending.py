@@ -14,6 +14,7 @@ from mailha.node import documents, login_text, stalls
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.pair.copying import COPY_TIMEOUT
+from mailha.peering.ssh import client
 from mailha.site.backup import layout
 from mailha.site.model import model
 from mailha.site.records import history, spare
@@ -58,17 +59,20 @@ class SpareLink:
         self._view = view
         self.settings = settings
         keys = keys_directory(machine, view)
-        options = ["BatchMode=yes", "IdentitiesOnly=yes", "IdentityAgent=none", "Compression=yes"]
-        options += ["ConnectTimeout=30", "ServerAliveInterval=15", "ServerAliveCountMax=4"]
+        options = [f"HostName={settings.host}", "Compression=yes"]
+        options += [f"IdentityFile={keys}/key", "IdentitiesOnly=yes", "IdentityAgent=none"]
         options += [f"UserKnownHostsFile={keys}/known_hosts", f"HostKeyAlias={HOST_ALIAS}"]
         options += ["StrictHostKeyChecking=yes", "UpdateHostKeys=no", "CheckHostIP=no"]
-        # One login serves a whole copy. "ufw limit" would block the sixth within 30 s.
         machine.files.make_directory(RUN_DIRECTORY, 0o700)
-        options += ["ControlMaster=auto", "ControlPersist=60"]
-        options.append(f"ControlPath={RUN_DIRECTORY}/ssh-%C-{os.getpid()}")
-        self.ssh = ["ssh", "-T", "-F", "/dev/null", "-l", "root", "-i", f"{keys}/key"]
-        for option in (f"Port={settings.port}", f"HostName={settings.host}", *options):
-            self.ssh += ["-o", option]
+        self.ssh = client(
+            *options,
+            port=settings.port,
+            connect_timeout=30,
+            keepalives=(15, 4),
+            # One login serves a whole copy. "ufw limit" would block the sixth within 30 s.
+            shared=f"{RUN_DIRECTORY}/ssh-%C-{os.getpid()}",
+            reads_config=False,
+        )
 
     def last_contact(self) -> SpareContact:
         """Return what either node has recorded."""
