@@ -166,7 +166,8 @@ def test_mariadb_with_its_own_defaults_file_is_saved_and_restored(sh):
 
 
 def test_dump_before_a_new_release_leaves_no_partial_file(sh):
-    save = """echo '{"function": "release_dump.save", "arguments": {}}' | mailha setup --answer"""
+    save = """echo '{"function": "mailha.tasks.update.release_dump.save", "arguments": {}}' |
+        mailha setup --answer"""
     sh("""install -d -o mysql /run/mysqld; mariadb-install-db --user=mysql --skip-test-db
         mariadbd --user=mysql </dev/null >/dev/null 2>&1 & await mariadb -e 'DO 1'
         mount -t tmpfs -o size=1m none /var/backups/mailha""")

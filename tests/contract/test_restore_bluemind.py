@@ -91,7 +91,8 @@ def test_services_of_a_disabled_target_start_at_boot(checkout_layer):
         machine.sh(r"""cd /usr/lib/systemd/system
             printf '[Install]\nWantedBy=multi-user.target\n' | tee bluemind.target other.target
             printf '[Install]\nWantedBy=bluemind.target halt.target\n' >bm-core.service
-            echo '{"function": "units.enable", "arguments": {"names": ["bm-core.service"]}}' |
+            echo '{"function": "mailha.steps.units.enable",
+                   "arguments": {"names": ["bm-core.service"]}}' |
                 mailha setup --answer""")
         states = machine.sh("systemctl is-enabled bluemind.target other.target halt.target || :")
     assert states.split() == ["enabled", "disabled", "disabled"]

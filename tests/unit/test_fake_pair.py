@@ -41,7 +41,7 @@ def unknown_function(machine):
     ],
 )
 def test_unknown_command_fails_the_test(action, monkeypatch):
-    monkeypatch.setitem(calls.FUNCTIONS, "files.unknown", unknown_function)
+    monkeypatch.setitem(calls.FUNCTIONS, calls.name_of(unknown_function), unknown_function)
     with FakePair().nodes() as nodes:
         for node in nodes:
             with pytest.raises(pytest.fail.Exception, match=f"{node.name} has no stand-in"):

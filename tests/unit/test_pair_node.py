@@ -7,15 +7,17 @@ import importlib
 import json
 import os
 import pkgutil
+import re
 import subprocess
 import sys
 
 import pytest
 import this_host
 from fake_machine import FakeMachine
+from pathlib import Path
 
 import mailha
-from mailha.cli.setup_answer import MODULES, serve_request
+from mailha.cli.setup_answer import serve_request
 from mailha.common import errors
 from mailha.node import commands, login_text
 from mailha.node.machine import Machine
@@ -64,10 +66,18 @@ def test_connection_that_drops_after_the_output_is_not_taken_for_no():
 
 def test_a_request_of_another_release_is_refused():
     def request(name):
-        return json.dumps({"function": f"survey.{name}", "arguments": {"directories": []}})
+        return json.dumps({"function": name, "arguments": {"directories": []}})
 
-    assert serve_request(FakeMachine(), request("count_files")) == "[0, 0]"
-    for wrong in (request("product"), request("gone"), '{"do": "move"}', ""):
+    survey = "mailha.site.inventory.survey"
+    assert serve_request(FakeMachine(), request(f"{survey}.count_files")) == "[0, 0]"
+    names = (
+        f"{survey}.product",
+        f"{survey}.gone",
+        "survey.count_files",
+        "mailha.gone.f",
+        "os.stat",
+    )
+    for wrong in (*map(request, names), '{"do": "move"}', ""):
         with pytest.raises(errors.Failed, match="install the same release"):
             serve_request(FakeMachine(), wrong)
 
@@ -173,11 +183,21 @@ def test_wait_for_a_login_does_not_fail_twice_as_often_with_an_agent(monkeypatch
     assert with_agent == [False, True, False, False]
 
 
-def test_each_remote_function_can_be_found_by_its_name():
+def test_remote_functions_have_distinct_names():
+    marked = 0
     for module in pkgutil.walk_packages(mailha.__path__, "mailha."):
-        importlib.import_module(module.name)
-    actual = {(name.split(".")[0], call.__module__) for name, call in calls.FUNCTIONS.items()}
-    assert actual == set(MODULES.items())
+        source = Path(importlib.import_module(module.name).__file__).read_text()
+        marked += len(re.findall(r"(?m)^@(calls\.)?remote$", source))
+    assert marked == len(calls.FUNCTIONS)
+
+
+@pytest.mark.parametrize(
+    "name",
+    """kernel_modules.boot_problems lock.holder files.rewrite blocks.fingerprint blocks.is_claimed
+    blocks.overwrite_start blocks.read blocks.read_block""".split(),
+)
+def test_request_between_two_releases_keeps_its_name(name):
+    assert calls.name_of(calls.find(name)) == name
 
 
 @pytest.mark.parametrize("name", ["plain", " two words ", "-rf", "a\nb", "$(id)'*", "\udcff"])

@@ -103,7 +103,7 @@ def test_upgrade_continues_although_new_tools_cannot_reach_the_old_pacemaker(mon
         bob.missing_programs = {"cibadmin", "crm_mon", "attrd_updater"} if is_mixed else set()
 
     pair.at_moment = update_tools
-    bob.functions["release.with_new_units"] = release_checks.with_new_units
+    bob.functions["release_checks.with_new_units"] = release_checks.with_new_units
     monkeypatch.setattr(release_checks, "PackageDatabase", lambda machine: None)
     monkeypatch.setattr(units, "find", lambda *arguments: [])
     monkeypatch.setattr(inventory, "collect", lambda *arguments, **choices: inventory.Inventory())

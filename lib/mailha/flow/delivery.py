@@ -30,7 +30,7 @@ ARRIVAL_TIMEOUT = 60.0
 STORED, LEFT, QUEUED = "is stored in the mailbox", "has left the queue", "stays in the queue"
 
 
-@remote("delivery.recipients")
+@remote
 def recipients(
     machine: Machine, server: str, address: str, directories: Sequence[str]
 ) -> list[str]:
@@ -57,7 +57,7 @@ def recipients(
     return list(accepted.values())
 
 
-@remote("delivery.refused")
+@remote
 def refused(machine: Machine, address: str, candidates: Sequence[str]) -> list[str]:
     """Return those recipients that the running site does not accept. Nothing is sent."""
     try:
@@ -68,7 +68,7 @@ def refused(machine: Machine, address: str, candidates: Sequence[str]) -> list[s
         return list(candidates)
 
 
-@remote("delivery.send_test")
+@remote
 def send_test(
     machine: Machine,
     server: str,

@@ -150,6 +150,8 @@ class Node:
         The function must be marked with @remote. The arguments and the result are sent as JSON.
         """
         name = calls.name_of(function)
+        if name not in calls.FUNCTIONS:
+            raise LookupError(f"{name} is not marked with @remote")
         LOG.debug("%s: %s()", self.name, name)
         request = json.dumps({"function": name, "arguments": arguments})
         result: T = json.loads(
@@ -259,7 +261,7 @@ def _reason(argv: Argv, result: ProgramResult) -> str:
     return exit_error(argv, ChildResult(result.code, os.fsencode(result.stdout))).reason
 
 
-@calls.remote("files.rewrite")
+@calls.remote
 def _rewrite(machine: Machine, path: str, text: str) -> None:
     editing.rewrite(machine, path, text)
 

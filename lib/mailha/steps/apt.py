@@ -79,7 +79,7 @@ def details(machine: Machine) -> dict[str, dict[str, Any]]:
     return packages
 
 
-@remote("apt.repositories")
+@remote
 def repositories(machine: Machine) -> dict[str, Any]:
     """Return this machine's repositories with their keys, credentials and pins."""
     return repository_files.read_apt(machine)
@@ -101,7 +101,7 @@ def cause(output: str) -> str:
     return errors.one_line("; ".join(reasons[:3] or lines[-1:]))
 
 
-@remote("apt.simulate")
+@remote
 def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any],
              minimum: dict[str, str] | None = None) -> dict[str, Any]:
     """Simulate the installation with a scratch copy of apt's configuration and package lists.
@@ -192,7 +192,7 @@ def _read_debconf(machine: Machine, name: str) -> dict[str, dict[str, str]]:
     return {record["Name"]: record for record in records if "Name" in record}
 
 
-@remote("apt.debconf_selections")
+@remote
 def debconf_selections(machine: Machine, new: list[str], changed: list[str]) -> str:
     """Return the input for debconf-set-selections on the other node.
 
@@ -215,7 +215,7 @@ def debconf_selections(machine: Machine, new: list[str], changed: list[str]) -> 
     return "".join(f"{line}\n" for line in lines)
 
 
-@remote("apt.running_units")
+@remote
 def running_units(machine: Machine, packages: list[str]) -> list[str]:
     """Return the active services, timers and sockets of these packages."""
     paths = _output(machine, "dpkg-query", "--listfiles", *packages) if packages else ""
@@ -288,7 +288,7 @@ def _run_or_fail(machine: Machine, action: str, *argv: str, stdin: str = "") -> 
                             remedy=f"see {LOG}, fix the cause and repeat the command")
 
 
-@remote("apt.repair")
+@remote
 def repair(machine: Machine) -> None:
     """Resume an interrupted dpkg. install() handles the packages that dpkg cannot configure."""
     with no_service_starts(machine):
@@ -301,7 +301,7 @@ def _read_unfinished_tasks(machine: Machine) -> dict[str, list[str]]:
     return dict(json.loads(machine.files.read(UNFINISHED)))
 
 
-@remote("apt.install")
+@remote
 def install(machine: Machine, requests: dict[str, str], remove: list[str], files: dict[str, Any],
             selections: str, automatic: list[str], start: list[str]) -> None:
     """Add the repositories, then download and install the packages.
@@ -327,14 +327,14 @@ def install(machine: Machine, requests: dict[str, str], remove: list[str], files
         _run_or_fail(machine, "install the packages", *command)
 
 
-@remote("apt.hold")
+@remote
 def hold(machine: Machine, names: list[str]) -> None:
     """Keep apt from upgrading these packages."""
     _make_directory(machine)
     _run_or_fail(machine, "hold the packages", "apt-mark", "hold", *names)
 
 
-@remote("apt.finish")
+@remote
 def finish(machine: Machine) -> str:
     """Mark the dependencies as automatic, and start the base system's new services.
 

@@ -47,7 +47,7 @@ class BlockScan(NamedTuple):
     has_data: bool
 
 
-@remote("blocks.read")
+@remote
 def read(machine: Machine, path: str, seconds: float) -> BlockScan:
     """Run scan() on this node, and return its result."""
     return scan(path, seconds)
@@ -81,7 +81,7 @@ def scan(path: str, seconds: float) -> BlockScan:
         os.close(file)
 
 
-@remote("blocks.fingerprint")
+@remote
 def fingerprint(machine: Machine, path: str) -> str:
     """Return a hash of a disk's size, its start with the superblocks, and samples of the rest."""
     with open(path, "rb", buffering=0) as file:
@@ -98,7 +98,7 @@ def _sample_positions(size: int) -> list[int]:
     return [*range(0, size, max(SAMPLE_SIZE, size // SAMPLES)), max(0, size - SAMPLE_SIZE)]
 
 
-@remote("blocks.read_block")
+@remote
 def read_block(machine: Machine, path: str, number: int = 0) -> str:
     """Return one block from the disk itself, in hexadecimal. Raises errors.Failed."""
     with _open_direct(path, os.O_RDONLY, BLOCK_SIZE) as (file, buffer):
@@ -106,7 +106,7 @@ def read_block(machine: Machine, path: str, number: int = 0) -> str:
         return buffer[:length].hex()
 
 
-@remote("blocks.is_claimed")
+@remote
 def is_claimed(machine: Machine, path: str) -> bool:
     """Return True if the kernel uses a disk or one of its partitions. Raises errors.Failed."""
     try:
@@ -118,7 +118,7 @@ def is_claimed(machine: Machine, path: str) -> bool:
     return False
 
 
-@remote("blocks.overwrite_start")
+@remote
 def overwrite_start(machine: Machine, path: str, size: int, data: str = "") -> None:
     """Write `size` bytes to a disk: the hexadecimal data, and then zeros. Raises errors.Failed."""
     with _open_direct(path, os.O_WRONLY, size) as (file, buffer):
@@ -128,7 +128,7 @@ def overwrite_start(machine: Machine, path: str, size: int, data: str = "") -> N
         os.fsync(file)
 
 
-@remote("blocks.read_speed")
+@remote
 def read_speed(machine: Machine, path: str, mebibytes: int) -> float | None:
     """Return the MiB/s at which the start of a disk is read; None if it cannot be read."""
     try:

@@ -120,7 +120,7 @@ def read_guid(credentials: IpmiLogin) -> str:
     return data[:16].hex() if not code and len(data) >= 16 and any(data) else ""
 
 
-@remote("bmc.query_guid")
+@remote
 def query_guid(
     machine: Machine, address: str, user: str, privilege: str, program: str = BMC_PASSWORD
 ) -> str:

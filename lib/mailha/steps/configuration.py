@@ -81,7 +81,7 @@ def _copied_text_files(machine: Machine, listed: str) -> Iterator[tuple[str, byt
                 yield path, _COMMENT.sub(b"", text)
 
 
-@remote("configuration.bound_files")
+@remote
 def bound_files(
     machine: Machine, listed: str, others: Sequence[str], running: Sequence[str]
 ) -> dict[str, str]:
@@ -125,7 +125,7 @@ def files_with_address(nodes: Sequence[Node], site: Contents, old: Collection[st
     return sorted(paths)
 
 
-@remote("configuration.node_specific_files")
+@remote
 def node_specific_files(machine: Machine, listed: str) -> list[str]:
     """Return the files outside the site's packages that contain one of this node's addresses."""
     site = contents.parse(listed)
@@ -163,12 +163,12 @@ def _differs(pair: Pair, path: str) -> bool:
     return pair.active.run(command) != pair.standby.run(command)
 
 
-@remote("configuration.own_files")
+@remote
 def _own_files(machine: Machine, listed: str) -> dict[str, str]:
     return own_files.find(machine, selection.select_site(machine, contents.parse(listed)))
 
 
-@remote("configuration.used_by_site")
+@remote
 def _used_by_site(machine: Machine, listed: str, paths: Sequence[str]) -> dict[str, str]:
     return own_files.used_by_site(
         machine,
@@ -199,7 +199,7 @@ def _conflicts(pair: Pair, listed: str, own: dict[str, str]) -> list[str]:
     ]
 
 
-@remote("configuration.remote_servers")
+@remote
 def remote_servers(machine: Machine, listed: str) -> list[str]:
     """Return the addresses of the remote LDAP and SQL servers that the site uses.
 
@@ -232,7 +232,7 @@ def connected_servers(machine: Machine, prefix: Sequence[str] = ()) -> set[str]:
     }
 
 
-@remote("configuration.selected")
+@remote
 def selected_paths(machine: Machine, listed: str) -> list[str]:
     """Return the paths that are copied."""
     return _paths(Scanner(machine, _select(machine, listed)).scan())
@@ -243,7 +243,7 @@ def _paths(scan: Scan) -> list[str]:
     return [*scan.entries, *large]
 
 
-@remote("configuration.make_way")
+@remote
 def _make_way(machine: Machine, listed: str, paths: Sequence[str], links: Sequence[str]) -> None:
     _remove_others(machine, listed, paths)
     _make_way_for_links(machine, links)
@@ -285,17 +285,17 @@ def move_away(machine: Machine, path: str) -> None:
         raise failure("move", f"{path} to {OVERWRITTEN}", error) from None
 
 
-@remote("configuration.accounts")
+@remote
 def _accounts(machine: Machine, listed: str) -> str:
     return accounts.snapshot(machine, contents.parse(listed))
 
 
-@remote("configuration.receive_accounts")
+@remote
 def _receive_accounts(machine: Machine, listed: str, text: str) -> list[str]:
     return accounts.receive(machine, contents.parse(listed), text)
 
 
-@remote("configuration.activate")
+@remote
 def activate(machine: Machine) -> None:
     """Make the system use the files that have arrived."""
 

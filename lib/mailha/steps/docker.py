@@ -56,13 +56,13 @@ def require_unused(standby: Node, site: Contents) -> None:
         )
 
 
-@remote("docker.running_names")
+@remote
 def _running_names(machine: Machine) -> list[str]:
     containers = engine.containers(machine) if engine.is_running(machine) else []
     return [container.name for container in containers if container.is_running]
 
 
-@remote("docker.notes")
+@remote
 def notes(machine: Machine) -> list[str]:
     """Return what the administrator should know before the setup."""
     remarks = [NOTE.format(" ".join(_running_names(machine)))]
@@ -77,7 +77,7 @@ def notes(machine: Machine) -> list[str]:
     return remarks
 
 
-@remote("docker.for_rehearsal")
+@remote
 def for_rehearsal(machine: Machine) -> dict[str, list[str]]:
     """Wait until the containers have started, and return what a rehearsal must know.
 
@@ -125,7 +125,7 @@ def is_container(address: str, networks: Sequence[str]) -> bool:
     return any(ip in ipaddress.ip_network(network, strict=False) for network in networks)
 
 
-@remote("docker.source_commands")
+@remote
 def source_commands(machine: Machine, listed: str) -> tuple[list[str], list[str]]:
     """Return the commands with which a single server sets and clears the containers' source."""
     return ["nft", traffic.source_table(machine, contents.parse(listed))], ["nft", traffic.DELETE]

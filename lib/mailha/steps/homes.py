@@ -30,7 +30,7 @@ def add_standby_homes(pair: Pair) -> None:
         pair.active.call(_create_homes, directory=source, homes=homes)
 
 
-@remote("homes.read_homes")
+@remote
 def _read_homes(machine: Machine) -> list[StandbyHome]:
     """Return each home directory that has keys."""
     homes = []
@@ -47,7 +47,7 @@ def _read_homes(machine: Machine) -> list[StandbyHome]:
     return homes
 
 
-@remote("homes.create_homes")
+@remote
 def _create_homes(machine: Machine, directory: str, homes: Sequence[StandbyHome]) -> None:
     for name, uid, gid, keys, part_labels in homes:
         home = f"{directory}/{name}"

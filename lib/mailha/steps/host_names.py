@@ -35,17 +35,17 @@ def record(pair: Pair) -> None:
     pair.active.call(_record, of_peer=pair.standby.call(_read))
 
 
-@remote("host_names.read")
+@remote
 def _read(machine: Machine) -> str:
     return hosts.read(machine)
 
 
-@remote("host_names.own_names")
+@remote
 def _own_names(machine: Machine, listed: str, of_peer: str) -> dict[str, str]:
     return hosts.own_names(machine, contents.parse(listed), of_peer)
 
 
-@remote("host_names.record")
+@remote
 def _record(machine: Machine, of_peer: str) -> None:
     directory = os.path.dirname(hosts.OF_PEER)
     machine.files.make_directory(os.path.dirname(directory))

@@ -89,7 +89,7 @@ def root_address(standby: Node) -> str:
     return ""
 
 
-@remote("local_mail.offer")
+@remote
 def offer(machine: Machine, server: str, address: str) -> str:
     """Offer a message from and to an address, as the relay does. Return the refusal, or ""."""
     with contextlib.closing(SmtpClient(None, smtp.TIMEOUT)) as client:

@@ -27,12 +27,12 @@ from mailha.steps.step import Step
 from mailha.sync.selection import ancestors
 
 
-@remote("named_paths.collect")
+@remote
 def _collect(machine: Machine, listed: str, disks: Sequence[str]) -> dict[str, Any]:
     return asdict(paths.PathSearch(machine, contents.parse(listed), disks).named())
 
 
-@remote("named_paths.with_content")
+@remote
 def _with_content(machine: Machine, lacking: Sequence[str]) -> list[str]:
     """Return the files, and the directories in /usr, whose names only root can have chosen."""
 

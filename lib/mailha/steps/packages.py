@@ -85,7 +85,7 @@ class NodeSoftware:
                 for name in self._providers.get(alternative, ())]
 
 
-@remote("packages.list_software")
+@remote
 def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any]:
     """Return the arguments of NodeSoftware for this machine."""
     database = PackageDatabase(machine)
@@ -118,17 +118,17 @@ def _missing_repositories(machine: Machine, files: dict[str, Any]) -> dict[str, 
         else rpm_repositories.missing(machine, files)
 
 
-@remote("packages.lacks_repositories")
+@remote
 def _lacks_repositories(machine: Machine, files: dict[str, Any]) -> bool:
     return bool(_missing_repositories(machine, files))
 
 
-@remote("packages.add_repositories")
+@remote
 def _add_repositories(machine: Machine, files: dict[str, Any]) -> None:
     repositories.write(machine, _missing_repositories(machine, files))
 
 
-@remote("packages.in_directory")
+@remote
 def _in_directory(machine: Machine, directory: str) -> list[str]:
     return repositories.package_files(machine, directory)
 
@@ -329,7 +329,7 @@ def plan(source: Node, standby: Node, needed: Sequence[str],
     return _Comparison(source, standby, needed, machine_sources, plugins).simulate()
 
 
-@remote("packages.install_named")
+@remote
 def install_named(machine: Machine, names: list[str]) -> None:
     """Install packages from this machine's own repositories, and start none of their services."""
     if machine.files.exists(f"{DPKG}/status"):

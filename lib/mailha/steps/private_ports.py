@@ -107,7 +107,7 @@ def _container_networks(machine: Machine, rules: Sequence[firewall.Rules]) -> li
     return networks
 
 
-@remote("private_ports.closed")
+@remote
 def _closed(machine: Machine, listed: str, *, is_single: bool, is_serving: bool) -> Clients:
     """Return find() for the addresses at which this machine serves, or would serve, its clients."""
     site = contents.parse(listed)
@@ -128,7 +128,7 @@ def _closed(machine: Machine, listed: str, *, is_single: bool, is_serving: bool)
     return closed
 
 
-@remote("private_ports.opened")
+@remote
 def _opened(machine: Machine, floating: Sequence[str], today: Clients) -> list[str]:
     """Return those ports that strangers could reach at some address of this node, unlike today."""
     rules = with_list(machine, firewall.read(machine), floating)
@@ -149,7 +149,7 @@ def _opened(machine: Machine, floating: Sequence[str], today: Clients) -> list[s
     return sorted(opened, key=int)
 
 
-@remote("private_ports.served")
+@remote
 def _served(machine: Machine, floating: Sequence[str], today: Clients) -> list[str]:
     """Return the standard ports that a list for `today` would close at a floating address."""
     rules = with_list(machine, firewall.read(machine), floating)
@@ -163,7 +163,7 @@ def _served(machine: Machine, floating: Sequence[str], today: Clients) -> list[s
     return sorted(served)
 
 
-@remote("private_ports.clients_of_list")
+@remote
 def _clients_of_list(machine: Machine, floating: Sequence[str], ports: Sequence[int]) -> Clients:
     """Return the clients on the inner interfaces that this node admits to these ports."""
     rules = with_list(machine, firewall.read(machine), floating)
@@ -171,19 +171,19 @@ def _clients_of_list(machine: Machine, floating: Sequence[str], ports: Sequence[
     return {str(port): sorted(networks) for port, networks in clients.items() if networks}
 
 
-@remote("private_ports.trusted")
+@remote
 def _trusted(machine: Machine, floating: Sequence[str]) -> list[str]:
     """Return the addresses of this node and of its containers."""
     outside, inner = fixed_addresses(machine, floating)
     return [*outside, *inner, *_container_networks(machine, firewall.read(machine))]
 
 
-@remote("private_ports.has_rules")
+@remote
 def _has_rules(machine: Machine) -> bool:
     return machine.files.exists(FILE) or bool(firewall.read(machine))
 
 
-@remote("private_ports.load")
+@remote
 def _load(machine: Machine, floating: Sequence[str]) -> None:
     closed_ports.load(machine, floating)
 

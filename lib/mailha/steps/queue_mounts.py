@@ -45,17 +45,17 @@ def _is_mount_point(node: Node, path: str) -> bool:
     return node.succeeds(["mountpoint", "-q", path])
 
 
-@remote("queue_mounts.read_label")
+@remote
 def _read_label(machine: Machine, path: str) -> str:
     return labels.read(machine.root + path)
 
 
-@remote("queue_mounts.write_label")
+@remote
 def _write_label(machine: Machine, path: str, label: str) -> None:
     labels.write(machine.root + path, label)
 
 
-@remote("queue_mounts.require_no_link_of_user")
+@remote
 def _require_no_link_of_user(machine: Machine, paths: Sequence[str]) -> None:
     for path in paths:
         try:

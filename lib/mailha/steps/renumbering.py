@@ -82,20 +82,20 @@ class RenumberingJournal:
         machine.files.write_atomic(JOURNAL, json.dumps(asdict(self)).encode(), 0o600)
 
 
-@remote("renumbering.blockers")
+@remote
 def blockers(machine: Machine, uids: dict[str, int], gids: dict[str, int]) -> list[str]:
     """Return the processes of these accounts that cannot be stopped as a service."""
     return _processes(machine, uids, gids)[1]
 
 
-@remote("renumbering.renumber")
+@remote
 def renumber(machine: Machine, uids: dict[str, int], gids: dict[str, int], spared: str = ""
              ) -> list[str]:
     """Give users and groups new ids. Returns remarks for the administrator."""
     return _run(machine, RenumberingJournal(uids, gids, spared=spared))
 
 
-@remote("renumbering.resume")
+@remote
 def resume(machine: Machine) -> list[str]:
     """Finish an interrupted renumbering. Returns remarks for the administrator."""
     return _run(machine, RenumberingJournal(**json.loads(machine.files.read(JOURNAL, 1 << 32))))

@@ -29,7 +29,7 @@ def manager(machine: Machine) -> str:
     return "zypper" if machine.files.exists("/usr/bin/zypper") else "dnf"
 
 
-@remote("rpm.repositories")
+@remote
 def repositories(machine: Machine) -> dict[str, Any]:
     """Return this machine's repository files and keys."""
     return rpm_repositories.read(machine)
@@ -54,7 +54,7 @@ def _make_directory(machine: Machine) -> None:
     machine.files.make_directory(DIRECTORY, 0o700)
 
 
-@remote("rpm.simulate")
+@remote
 def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> None:
     """Raise errors.Failed unless the packages can be installed."""
     tool = manager(machine)
@@ -87,7 +87,7 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
             remedy=f"update the first machine with '{tool} update', or install the same .rpm here")
 
 
-@remote("rpm.install")
+@remote
 def install(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> None:
     """Add the missing repositories and install the packages."""
     tool = manager(machine)

@@ -31,7 +31,7 @@ MAX_DEPTH = 3
 _ROTATED = re.compile(r"[\d._-]\d$|\.(gz|xz|bz2|zst)$")
 
 
-@remote("skeleton.collect")
+@remote
 def collect(machine: Machine, skipped: Collection[str] = ()) -> list[EmptyCopy]:
     """Return the directories and the current logs, each after its parent."""
     copies = []
@@ -52,7 +52,7 @@ def collect(machine: Machine, skipped: Collection[str] = ()) -> list[EmptyCopy]:
     return [copy for copy in copies if stat.S_ISDIR(copy.mode) or stat.S_ISREG(copy.mode)]
 
 
-@remote("skeleton.link_targets")
+@remote
 def link_targets(machine: Machine) -> list[EmptyCopy]:
     """Return the directories to which the site's data were relocated, each after its parent."""
     targets, copies = places.relocation_targets(machine, PackageDatabase(machine)), []
@@ -62,7 +62,7 @@ def link_targets(machine: Machine) -> list[EmptyCopy]:
     return copies
 
 
-@remote("skeleton.closed_parents")
+@remote
 def closed_parents(machine: Machine, paths: Sequence[str], shared: bool = False) -> list[EmptyCopy]:
     """Return the parents of these paths that not all users can enter, each after its own parents.
 
@@ -79,7 +79,7 @@ def closed_parents(machine: Machine, paths: Sequence[str], shared: bool = False)
     return copies
 
 
-@remote("skeleton.directories")
+@remote
 def directories(machine: Machine, paths: Sequence[str], logs: Collection[str] = ()
                 ) -> list[EmptyCopy]:
     """Return those of the paths that are directories or among the logs, each after its parent."""
@@ -91,7 +91,7 @@ def directories(machine: Machine, paths: Sequence[str], logs: Collection[str] = 
             or (stat.S_ISREG(copy.mode) and copy.path in logs)]
 
 
-@remote("skeleton.create")
+@remote
 def create(machine: Machine, copies: Sequence[Sequence[Any]]) -> list[str]:
     """Create what is missing, and set the owners of the directories. Return what has failed."""
     failures = []

@@ -31,7 +31,7 @@ rm -f "$1"; umask 337; cat >"$1"; visudo -c -f "$1" >/dev/null; shift; exec "$@"
 """Covers a directory with a copy, writes stdin to a file in the copy, and runs a command."""
 
 
-@remote("sudo_rules.read")
+@remote
 def read(machine: Machine, listed: str) -> dict[str, Any]:
     """Return the Rules of this machine."""
     rules = {}
@@ -55,7 +55,7 @@ def from_backup(recorded: Rules) -> dict[str, Any]:
     return rules
 
 
-@remote("sudo_rules.missing")
+@remote
 def _missing(machine: Machine, rules: Rules) -> Rules:
     def is_equal(name: str) -> bool:
         original = documents.load(SudoAccount, rules[name]).rights
@@ -94,7 +94,7 @@ def _by_hand(name: str, account: SudoAccount, reason: str) -> str:
     return f"{reason}; check this, and add it with visudo: {_quote(name, account)}"
 
 
-@remote("sudo_rules.install")
+@remote
 def install(machine: Machine, rules: Rules) -> list[str]:
     """Write the rules with which an account gets exactly its original rights. Return remarks."""
     remarks = []

@@ -35,12 +35,12 @@ NATIVE_SYSTEMCTL = ("env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl")
 RESUME_UNIT = "mailha-resume"
 
 
-@remote("units.lacks_guard")
+@remote
 def _lacks_guard(machine: Machine, listed: str) -> bool:
     return bool(unit_guards.missing(machine, contents.parse(listed)))
 
 
-@remote("units.write_guards")
+@remote
 def _write_guards(machine: Machine, listed: str) -> None:
     unit_guards.install(machine, contents.parse(listed))
     guards.repair_order(machine)
@@ -53,7 +53,7 @@ def write_guards(node: Node, listed: Contents) -> None:
     node.call(_write_guards, listed=listed.to_json(), timeout=2 * RELOAD_TIMEOUT)
 
 
-@remote("units.remove_guards")
+@remote
 def _remove_guards(machine: Machine, names: Sequence[str]) -> None:
     for name in names:
         guards.uninstall(machine, name)
@@ -101,7 +101,7 @@ def properties(node: Node, names: Collection[str], *wanted: str) -> dict[str, di
     return dict(zip(names, systemd.parse_properties(output)))
 
 
-@remote("units.enable")
+@remote
 def enable(machine: Machine, names: Sequence[str]) -> None:
     """Make units start at boot. A masked or missing unit is skipped; its start reports it."""
     node = local(machine)

@@ -241,7 +241,7 @@ class CreateUsers(Step):
         return "; ".join(remarks) or None
 
 
-@remote("users.create")
+@remote
 def _create(machine: Machine, commands: Sequence[Sequence[str]]) -> None:
     """Run the commands of a UserPlan in one request, because there may be thousands."""
     for argv in commands:

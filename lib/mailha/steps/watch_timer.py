@@ -111,7 +111,7 @@ def timer_steps(pair: Pair) -> list[Step]:
     return [StartTimer(pair.standby), StartTimer(pair.active, wait=True)]
 
 
-@remote("watch_timer.try_login")
+@remote
 def try_login(machine: Machine, address: str, user: str, password: str) -> str:
     """Log in to the IMAP server of this machine. Return the error, or "" on success.
 

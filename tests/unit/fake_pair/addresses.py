@@ -28,7 +28,7 @@ def use_only_ipv4(machine):
     machine.address6, machine.listening = "", ["0.0.0.0:25", "0.0.0.0:143"]
 
 
-@remote("mail_name.host_name_of_the_mail")
+@remote("address_questions.host_name_of_the_mail")
 def mail_has_its_own_name(machine):
     return ""
 

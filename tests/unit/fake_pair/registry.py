@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass
 
-from mailha.pair import calls
 from mailha.pair.node import ProgramResult
 
 PROGRAMS = defaultdict(list)
@@ -66,15 +65,20 @@ def script(text):
     return _adding_to(SCRIPTS[text])
 
 
+def short_name(name):
+    """Return "units.enable" for the remote function "mailha.steps.units.enable"."""
+    return ".".join(name.split(".")[-2:])
+
+
 def remote(name):
-    """Register function(machine, **arguments) in place of a function of Node.call()."""
+    """Register function(machine, **arguments) in place of the remote function of a short_name()."""
     return _adding_to(FUNCTIONS[name])
 
 
 def run_unchanged(*names):
     """Let Node.call() run these remote functions themselves, on the fake machine."""
     for name in names:
-        remote(name)(_real_function(name))
+        FUNCTIONS[name].append(None)
 
 
 def replaces(target):
@@ -97,10 +101,6 @@ def notify(event, *arguments):
     """Call the listeners of an event."""
     for listener in LISTENERS[event]:
         listener(*arguments)
-
-
-def _real_function(name):
-    return lambda machine, /, **arguments: calls.FUNCTIONS[name](machine, **arguments)
 
 
 def _adding_to(functions):

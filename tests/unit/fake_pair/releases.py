@@ -11,7 +11,7 @@ from mailha.tasks.update import release_checks, release_steps
 
 NEW_UNIT = "php8.4-fpm.service"
 
-run_unchanged("release.test_syntax", "release.modified")
+run_unchanged("release_checks.test_syntax", "release_checks.modified")
 run_unchanged("release_dump.save", "release_dump.pin_directory")
 
 
@@ -35,7 +35,7 @@ def install_renamed_unit(machine):
     machine.add_unit(NEW_UNIT, enabled=True)
 
 
-@remote("release.with_new_units")
+@remote("release_checks.with_new_units")
 def with_new_units(machine, decisions):
     listed = contents.read(machine)
     if NEW_UNIT not in listed.guarded:
@@ -44,7 +44,7 @@ def with_new_units(machine, decisions):
     return listed.to_json()
 
 
-@remote("release.packages_on_mail_disk")
+@remote("release_checks.packages_on_mail_disk")
 def packages_on_mail_disk(machine):
     return ["roundcube-core"]
 

@@ -16,11 +16,11 @@ from fake_pair.machine import KILLED
 from fake_pair.registry import Command, failure, program, replaces, run_unchanged, script
 from ledger import book
 
-from mailha.cli import main, setup_answer
+from mailha.cli import main
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node import editor
-from mailha.pair import node
+from mailha.pair import calls, node
 from mailha.pair.node import ProgramResult
 
 run_unchanged("files.rewrite")
@@ -44,11 +44,11 @@ def fail_with_traceback(error):
 @program("mailha", "setup", "--answer")
 def answer(machine, command):
     request = json.loads(command.stdin)
-    name = request["function"]
-    assert name.partition(".")[0] in setup_answer.MODULES, name
+    name = registry.short_name(request["function"])
     if name not in machine.functions and name not in registry.FUNCTIONS:
         pytest.fail(f"{machine.name} has no stand-in for the remote function {name}")
-    function = machine.functions.get(name) or registry.FUNCTIONS[name][-1]
+    real = calls.find(request["function"])
+    function = machine.functions.get(name) or registry.FUNCTIONS[name][-1] or real
     with machine.process():
         try:
             return json.dumps(function(machine, **request["arguments"]))

@@ -5,4 +5,4 @@ from __future__ import annotations
 
 from fake_pair.registry import run_unchanged
 
-run_unchanged("spare.require_fresh", "spare.require_own_copies", "spare_receiving.admit")
+run_unchanged("plan.require_fresh", "plan.require_own_copies", "receiving.admit")

@@ -61,7 +61,7 @@ def install(machine, requests, **arguments):
         machine.inventory.units.append(InventoryUnit(unit.name, daemon=True, listens=unit.listens))
 
 
-@remote("configuration.selected")
+@remote("configuration.selected_paths")
 def selected(machine, listed):
     paths = []
     for name in _packages(machine):

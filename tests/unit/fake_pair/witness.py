@@ -57,7 +57,7 @@ def request(machine, command):
     return {witness.AUTHORITY: AUTHORITY, witness.SIGN: base64.encodebytes(CERTIFICATE)}[verb]
 
 
-@remote("witness.port_error")
+@remote("vote.port_error")
 def port_error(machine, host):
     return "" if machine.pair.reach(host) else "No route to host"
 

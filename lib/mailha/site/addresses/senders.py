@@ -155,13 +155,13 @@ def _is_private(address: str) -> bool:
     return any(ipaddress.ip_address(address) in network for network in _BEHIND_NAT)
 
 
-@remote("senders.own_sources")
+@remote
 def own_sources(machine: Machine, floating: Sequence[str]) -> list[str]:
     """Return the addresses from which this node sends, unless the MTA binds another one."""
     return routes.own_sources(machine, floating)
 
 
-@remote("senders.remarks_before_binding")
+@remote
 def remarks_before_binding(machine: Machine, sources: Sequence[str]) -> list[str]:
     """Return setup's warnings and notes about future source addresses."""
     try:

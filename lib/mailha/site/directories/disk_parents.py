@@ -37,7 +37,7 @@ def _too_open(machine: Machine, sources: Mapping[str, str]) -> Iterator[tuple[st
             yield from parents.too_open(machine.root + directory, copy)
 
 
-@remote("disk_parents.find")
+@remote
 def find(machine: Machine, sources: Mapping[str, str]) -> list[str]:
     """Return the parents that are too open, if the disk is in use. sources: see Contents.mounts."""
     table, mounted = mounts.mounts(machine), {}
@@ -53,7 +53,7 @@ def find(machine: Machine, sources: Mapping[str, str]) -> list[str]:
     return sorted(set(unpack(machine.children.bounded(compare_parents, timeout=TIMEOUT))))
 
 
-@remote("disk_parents.close")
+@remote
 def close(machine: Machine, sources: Mapping[str, str]) -> None:
     """Close the parents that are too open. Raises errors.Failed."""
     for model, parent in _too_open(machine, sources):

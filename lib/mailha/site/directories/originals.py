@@ -39,14 +39,14 @@ class Originals:
     renamed: dict[str, float] = field(default_factory=dict)
 
 
-@remote("originals.with_mounts")
+@remote
 def with_mounts(machine: Machine, directories: Sequence[str]) -> list[str]:
     """Return the directories that cannot be renamed, because a mount is at or below them."""
     table = mounts.mounts(machine)
     return [directory for directory in directories if table.at(directory) or table.below(directory)]
 
 
-@remote("originals.set_aside")
+@remote
 def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] = ()) -> list[str]:
     """Rename each directory with data to *.before-mailha, and return the renamed directories.
 

@@ -35,27 +35,27 @@ DRBD_REMEDY = (
 TIMEOUT = 20.0
 
 
-@remote("kernel_modules.load_watchdog")
+@remote
 def load_watchdog(machine: Machine) -> None:
     """Load the driver that this node has used before, unless it has a watchdog."""
     if not _has_watchdog(machine):
         _load_first(machine, _drivers_at_boot(machine))
 
 
-@remote("kernel_modules.probe_watchdog")
+@remote
 def probe_watchdog(machine: Machine) -> None:
     """Load a listed driver, or one that suits the hardware. The caller must test the watchdog."""
     _load_first(machine, [*_listed_drivers(machine), *_hardware_drivers(machine)])
 
 
-@remote("kernel_modules.unlisted_driver")
+@remote
 def unlisted_driver(machine: Machine) -> str:
     """Return the module of the watchdog, unless it is listed for the boot or built in."""
     driver = _present_driver(machine)
     return "" if not driver or driver in _listed_drivers(machine) else driver
 
 
-@remote("kernel_modules.boot_problems")
+@remote
 def boot_problems(machine: Machine) -> dict[str, str]:
     """Return why DRBD or sbd would not start after a boot, each reason with its remedy."""
     problems = {}

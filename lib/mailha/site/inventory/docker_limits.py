@@ -41,7 +41,7 @@ _OTHER_WAYS = {
 Problems = Iterator[tuple[str, str]]
 
 
-@remote("docker_limits.foreign_listeners")
+@remote
 def foreign_listeners(machine: Machine) -> list[tuple[str, str]]:
     """Return a problem for each mail port that leads to a container, but not through Docker."""
     ports = {
@@ -61,7 +61,7 @@ def foreign_listeners(machine: Machine) -> list[tuple[str, str]]:
     return problems
 
 
-@remote("docker_limits.problems")
+@remote
 def problems(machine: Machine, listed: str) -> list[tuple[str, str]]:
     """Return the problems of a running Docker. listed: the site list. Raises errors.Failed."""
     site = contents.parse(listed)

@@ -103,7 +103,7 @@ def bound_volumes(machine: Machine) -> dict[str, str]:
     return bound
 
 
-@remote("docker_storage.container_mounts")
+@remote
 def container_mounts(machine: Machine) -> list[str]:
     """Return the mount points that Docker has made. They show files that are stored elsewhere."""
     points = mounts.mounts(machine).points()

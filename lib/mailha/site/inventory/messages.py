@@ -42,7 +42,7 @@ def message_files(directory: str, names: Sequence[str]) -> Sequence[str]:
     return [name for name in names if _DBOX_OR_CYRUS.fullmatch(name)]
 
 
-@remote("messages.count")
+@remote
 def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str, int]:
     """Return the number of messages per user, or per folder if Dovecot cannot count them."""
     users = doveadm.list_users(machine) if server == "dovecot" else []
@@ -56,13 +56,13 @@ def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str
     }
 
 
-@remote("messages.count_tests")
+@remote
 def count_tests(machine: Machine, mailbox: str) -> int:
     """Return the number of test messages for a user or folder that count() returned."""
     return len(_headers(machine, mailbox, SUBJECT))
 
 
-@remote("messages.count_queued")
+@remote
 def count_queued(machine: Machine, queues: Sequence[str]) -> int:
     """Return how many queued messages are not test messages."""
     files = _queue_files(machine, queues)

@@ -55,7 +55,7 @@ def paths_to(table: MountTable, place: str, tops: Sequence[str], kept: Sequence[
     return paths
 
 
-@remote("source_mounts.aliases")
+@remote
 def aliases(machine: Machine, directories: Sequence[str], kept: Sequence[str]) -> dict[str, str]:
     """Return each second path to data that moves, with the first path.
 
@@ -102,7 +102,7 @@ def _restrictions(table: MountTable, directory: str, kept: Sequence[str]) -> lis
     return [option for option in RESTRICTIONS if all(option in names for names in used)]
 
 
-@remote("source_mounts.describe")
+@remote
 def describe(machine: Machine, directories: Sequence[str], kept: Sequence[str]
              ) -> list[tuple[str, str, bool, list[str]]]:
     """Return for each tree its path, its device, True for quotas, and the options that it loses."""

@@ -107,7 +107,7 @@ def survey_node(node: Node, **arguments: Any) -> SiteSurvey:
     return SiteSurvey(Inventory.of(members.pop("inventory")), **members)
 
 
-@remote("survey.describe")
+@remote
 def describe(machine: Machine, **arguments: Any) -> dict[str, Any]:
     """Return the result of collect() as JSON."""
     return asdict(collect(machine, **arguments))
@@ -239,7 +239,7 @@ def _unit_files(machine: Machine, products: Sequence[Product]) -> list[str]:
     return [name for name, state in states.items() if state not in ("alias", "masked")]
 
 
-@remote("survey.count_files")
+@remote
 def count_files(machine: Machine, directories: Sequence[str]) -> list[int]:
     """Count the messages and the files in the directories, for a few seconds at most."""
     deadline, counts = time.monotonic() + COUNT_SECONDS, [0, 0]
@@ -251,7 +251,7 @@ def count_files(machine: Machine, directories: Sequence[str]) -> list[int]:
     return counts
 
 
-@remote("survey.primitives")
+@remote
 def primitives(machine: Machine, agent: str, volumes: Sequence[dict[str, Any]],
                names: Sequence[str]) -> list[dict[str, Any]]:
     """Return the resources of a product.

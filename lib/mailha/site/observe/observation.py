@@ -41,13 +41,13 @@ def public_ports(site: Contents) -> set[int]:
     return ports
 
 
-@remote("observation.listeners")
+@remote
 def listeners(machine: Machine) -> dict[str, list[str]]:
     """Return the listening sockets of each unit."""
     return units.listeners(machine)
 
 
-@remote("observation.reachable")
+@remote
 def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]:
     """Return the ports at an address that accept a connection from this node."""
     def accepts(port: int) -> bool:
@@ -61,7 +61,7 @@ def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]
         return [port for port, is_open in zip(ports, pool.map(accepts, ports)) if is_open]
 
 
-@remote("observation.banners")
+@remote
 def banners(machine: Machine, address: str, ports: Sequence[int], nodes: Sequence[str]
             ) -> dict[str, str]:
     """Return the banner and the certificate of each port, keyed by a description.

@@ -194,7 +194,7 @@ def pair_with(site: Site, here: Node, new: Node) -> NewPair:
     )
 
 
-@remote("replace.guarded_units")
+@remote
 def _guarded_units(machine: Machine) -> dict[str, str]:
     """Return the owning resource of each guarded unit."""
     owners = {}

@@ -183,7 +183,7 @@ def advice(pair: Pair, ip6: str, kept_ips: Collection[str]) -> list[tuple[str, s
     return items
 
 
-@remote("mail_name.host_name_of_the_mail")
+@remote
 def _host_name_of_the_mail(machine: Machine) -> str:
     """Return the name of the MTA if it is also the name of this machine, else ""."""
     for query in _MAIL_NAME_QUERIES:

@@ -174,7 +174,7 @@ def _find_backing_disks(
     return {device: volume.disk for device, volume in volumes.items()}
 
 
-@remote("dissolve.recorded_units")
+@remote
 def _recorded_units(machine: Machine, resources: list[str]) -> list[str]:
     """Return the units that these resources have started on this node."""
     names = []
@@ -184,7 +184,7 @@ def _recorded_units(machine: Machine, resources: list[str]) -> list[str]:
     return names
 
 
-@remote("dissolve.guarded_units")
+@remote
 def _guarded_units(machine: Machine) -> list[str]:
     """Return the units that have a guard on this node."""
     directories = fnmatch.filter(machine.files.names(guards.DIRECTORY), "*.d")
@@ -192,7 +192,7 @@ def _guarded_units(machine: Machine) -> list[str]:
     return [name for name in names if machine.files.exists(guards.path_of(name))]
 
 
-@remote("dissolve.mounted_below")
+@remote
 def _mounted_below(machine: Machine, directory: str) -> list[str]:
     return [mount.mount_point for mount in mounts.mounts(machine).below(directory)]
 
@@ -229,7 +229,7 @@ def _port_commands(active: Node) -> Iterator[tuple[list[str], list[str]]]:
     yield ["nft", closed_ports.DELETE + table], []
 
 
-@remote("dissolve.closed_ports")
+@remote
 def _closed_ports(machine: Machine) -> list[int]:
     return sorted(closed_ports.listed(machine, 4) | closed_ports.listed(machine, 6))
 

@@ -196,7 +196,7 @@ def _require_portable_interfaces(node: Node) -> None:
             )
 
 
-@remote("keeping.session_addresses")
+@remote
 def session_addresses(machine: Machine) -> list[str]:
     """Return the local addresses of the connections of this process's ancestors, such as sshd.
 

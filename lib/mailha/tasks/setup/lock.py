@@ -49,7 +49,7 @@ class AlreadyRunning(errors.Failed):
                          + (f"; if that terminal is lost: kill -HUP {pid}" if pid else ""))
 
 
-@remote("lock.holder")
+@remote
 def _holder(machine: Machine) -> int | None:
     return lock_holder(machine.root + LOCK)
 

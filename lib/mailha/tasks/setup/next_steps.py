@@ -21,7 +21,7 @@ TIMEOUT = 10.0
 """Timeout for reading imapd.conf, in seconds."""
 
 
-@remote("next_steps.realm")
+@remote
 def realm(machine: Machine) -> str:
     """Return the realm of the Cyrus passwords in sasldb; "" if Cyrus has them elsewhere."""
     accounts = CYRUS.accounts(machine, TIMEOUT)

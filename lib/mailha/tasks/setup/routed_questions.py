@@ -106,7 +106,7 @@ def _validate(kind: Type, text: str) -> str:
     return ""
 
 
-@remote("routed_questions.validate_command")
+@remote
 def _validate_command(machine: Machine, path: str) -> str:
     file = machine.root + path
     if not os.path.isfile(file) or not os.access(file, os.X_OK):

@@ -23,6 +23,6 @@ def show(terminal: Terminal, pair: Pair) -> None:
             terminal.line(f"  {finding.remedy}")
 
 
-@remote("system_notes.collect")
+@remote
 def _collect(machine: Machine, floating: Sequence[str]) -> dict[str, Any]:
     return asdict(system.collect(machine, floating))

@@ -83,7 +83,7 @@ def _remove_cluster(host: Node) -> None:
     host.call(_restore_cluster_files)
 
 
-@remote("undo.restore_cluster_files")
+@remote
 def _restore_cluster_files(machine: Machine) -> None:
     """Delete the CIB, and bring back Corosync's files.
 

@@ -31,14 +31,14 @@ _REMEDIES = (
     ("", "correct that, or answer that the service belongs to the machine"))
 
 
-@remote("unit_failures.not_loaded")
+@remote
 def not_loaded(machine: Machine, names: Sequence[str]) -> dict[str, str]:
     """Return the state of each unit that is missing, masked or invalid."""
     return {unit["Id"]: unit["LoadState"] for unit in units.show(machine, names, "Id,LoadState")
             if unit["LoadState"] != "loaded"}
 
 
-@remote("unit_failures.failed")
+@remote
 def failed(machine: Machine, names: Sequence[str]) -> list[str]:
     """Return those of the units for which waiting is useless."""
     return [unit["Id"] for unit in units.show(machine, names, "Id,ActiveState,SubState,NRestarts")
@@ -46,7 +46,7 @@ def failed(machine: Machine, names: Sequence[str]) -> list[str]:
             and int(unit.get("NRestarts", 0)) >= MAX_RESTARTS]
 
 
-@remote("unit_failures.log")
+@remote
 def _log(machine: Machine, unit: str, since: int) -> list[str]:
     """Return what a unit has logged, or else what systemd has logged about it."""
     for match in (f"_SYSTEMD_UNIT={unit}", f"--unit={unit}"):

@@ -100,7 +100,7 @@ def _size_of_databases(machine: Machine, view: View, site: Contents) -> int:
     return omitting.size_of([machine.root + path for path in directories], run)
 
 
-@remote("spare.require_fresh")
+@remote
 def require_fresh(
     machine: Machine, addresses: list[str], system: str, used: int, databases: int = 0
 ) -> str:
@@ -166,7 +166,7 @@ def require_own_copies(machine: Machine, view: View, host: Node) -> None:
     host.call(_require_own_copies, key=" ".join(public_key.split()[:2]))
 
 
-@remote("spare.require_own_copies")
+@remote
 def _require_own_copies(machine: Machine, key: str) -> None:
     """A pair that was built again has the old address, and its copies would displace the old."""
     pair = receiving.read_pair(machine)

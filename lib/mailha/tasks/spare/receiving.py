@@ -92,7 +92,7 @@ def is_serving(machine: Machine) -> bool:
     return machine.files.exists(SERVING) or machine.files.exists(RESTORED)
 
 
-@remote("spare_receiving.admit")
+@remote
 def admit(machine: Machine, key: str, addresses: list[str]) -> None:
     """Make this machine the spare of the pair that has a key. Raises errors.Failed."""
     for directory in (copies.DIRECTORY, STATE_DIRECTORY):

@@ -31,7 +31,7 @@ MARIADB_TEST = ("mariadbd", "--help", "--verbose")
 LIST_MIGRATIONS = ("find", "/usr/share/dbconfig-common", "-path", "*/upgrade*/*/*")
 
 
-@remote("release.with_new_units")
+@remote
 def with_new_units(machine: Machine, decisions: dict[str, Any]) -> str:
     """Return this node's site list, with the units that the new packages have enabled.
 
@@ -46,7 +46,7 @@ def with_new_units(machine: Machine, decisions: dict[str, Any]) -> str:
     return listed._replace(units=[*listed.units, *added.units], guarded=guarded).to_json()
 
 
-@remote("release.packages_on_mail_disk")
+@remote
 def packages_on_mail_disk(machine: Machine) -> list[str]:
     """Return the packages with files in a directory that moves, such as /var/lib/roundcube."""
     directories = list(contents.read(machine).mounts)
@@ -57,7 +57,7 @@ def packages_on_mail_disk(machine: Machine) -> list[str]:
     return sorted(names)
 
 
-@remote("release.test_syntax")
+@remote
 def test_syntax(machine: Machine) -> tuple[list[str], list[str]]:
     """Return the errors in the configuration of the site, and what could not be tested."""
     listed, faults, unknown = contents.read(machine), {}, {}
@@ -85,7 +85,7 @@ def test_syntax(machine: Machine) -> tuple[list[str], list[str]]:
     return list(faults.values()), list(unknown.values())
 
 
-@remote("release.modified")
+@remote
 def _modified(machine: Machine, paths: Sequence[str]) -> dict[str, float]:
     times = {}
     for path in paths:

@@ -24,13 +24,13 @@ DIRECTORY = "/var/backups/mailha/before-release"
 FILE = f"{DIRECTORY}/mariadb.sql"
 
 
-@remote("release_dump.pin_directory")
+@remote
 def pin_directory(machine: Machine) -> None:
     """Keep a new package from choosing another data directory. Raises errors.Failed."""
     data_directory.pin(machine, contents.directories(machine))
 
 
-@remote("release_dump.save")
+@remote
 def save(machine: Machine) -> str:
     """Write FILE, and return the socket of the server. Raises errors.Failed."""
 

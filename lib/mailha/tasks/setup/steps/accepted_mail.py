@@ -80,7 +80,7 @@ class SaveAcceptedMail(Uncommitted):
         )
 
 
-@remote("accepted_mail.save")
+@remote
 def save(
     machine: Machine,
     mounts: Mapping[str, str],

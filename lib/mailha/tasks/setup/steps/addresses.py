@@ -153,7 +153,7 @@ def require_unbound(pair: Pair, old_address: str) -> None:
             )
 
 
-@remote("addresses.required_address")
+@remote
 def _required_address(machine: Machine, agent: str) -> str:
     product = survey.product(agent)
     return product.address(machine) if product else ""
@@ -173,25 +173,25 @@ def ipv4_only_ports(node: Node) -> list[int]:
     return sorted(by_ipv4.intersection(MAIL_PORTS) - by_ipv6)
 
 
-@remote("addresses.leftovers")
+@remote
 def leftovers(machine: Machine, floating: list[str], is_active: bool) -> dict[str, str]:
     """Return this node's files that contain an outdated floating address, with that address."""
     return address_files.find_outdated_addresses(machine, floating, is_active=is_active)
 
 
-@remote("addresses.bound_sources")
+@remote
 def bound_sources(machine: Machine) -> list[str]:
     """Return the addresses to which the MTA binds its outgoing mail."""
     return address_files.bound_sources(machine)
 
 
-@remote("addresses.files_to_correct")
+@remote
 def files_to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     """Return the files on this node that WriteAddresses would change."""
     return list(address_files.corrected_texts(machine, ip, ip6, old))
 
 
-@remote("addresses.correct")
+@remote
 def _correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     texts = address_files.corrected_texts(machine, ip, ip6, old)
     for path, text in texts.items():

@@ -42,7 +42,7 @@ MAIL = ""
 """Stands for the mail server and the MTA in the list of units that use a directory."""
 
 
-@remote("adoption.units_using")
+@remote
 def units_using(
     machine: Machine, directories: Sequence[str], names: Sequence[str]
 ) -> dict[str, list[str]]:

@@ -57,7 +57,7 @@ def _is_wrapper(unit: SiteUnit) -> bool:
     return any(unit.name in product.service_units for product in PRODUCTS)
 
 
-@remote("continuity.recorded_units")
+@remote
 def _recorded_units(machine: Machine, resources: Sequence[str]) -> list[str]:
     """Return the units that these resources run. An optional one may have failed."""
     names = []

@@ -191,7 +191,7 @@ def copy(
     meter.finish()
 
 
-@remote("data.label_parents")
+@remote
 def _label_parents(machine: Machine, sources: Mapping[str, str]) -> None:
     """Label the directories above the copies, up to the top of the disk. A label there is kept."""
     for directory, source in sources.items():
@@ -290,7 +290,7 @@ def mounted(pair: Pair) -> Iterator[None]:
     unmount(pair.site, node)
 
 
-@remote("data.list_disk")
+@remote
 def _list_disk(machine: Machine, device: str, place: str, directories: Sequence[str]) -> list[str]:
     """Return the top-level names on a mounted disk.
 

@@ -30,7 +30,7 @@ FileState = tuple[str, str, int, int, int, str]
 """A path, the target if it is a link, and its uid, gid, mode and SELinux label."""
 
 
-@remote("edited_files.save")
+@remote
 def save(machine: Machine, patterns: Sequence[str]) -> None:
     """Copy the files to REPLACED, for a rollback."""
     shutil.rmtree(REPLACED, ignore_errors=True)
@@ -43,7 +43,7 @@ def save(machine: Machine, patterns: Sequence[str]) -> None:
     machine.files.write_atomic(LIST, os.fsencode(editor.join(paths)))
 
 
-@remote("edited_files.restore")
+@remote
 def restore(machine: Machine) -> None:
     """Bring back the files as save() has found them."""
     for path in _saved(machine):
@@ -54,7 +54,7 @@ def restore(machine: Machine) -> None:
     _forget(machine)
 
 
-@remote("edited_files.keep")
+@remote
 def keep(machine: Machine) -> None:
     """Put the saved copy of each changed file next to it."""
     for path in _saved(machine):
@@ -65,7 +65,7 @@ def keep(machine: Machine) -> None:
     _forget(machine)
 
 
-@remote("edited_files.back_up")
+@remote
 def back_up(machine: Machine, patterns: Sequence[str]) -> None:
     """Put a copy next to each file that has none."""
     for path in _with_targets(patterns):
@@ -86,7 +86,7 @@ def preserved(node: Node, patterns: Sequence[str]) -> Iterator[None]:
         node.call(_restore_states, states=states)
 
 
-@remote("edited_files.prepare")
+@remote
 def _prepare(machine: Machine, patterns: Sequence[str]) -> list[FileState]:
     states = []
     for path in filter(os.path.exists, _with_targets(patterns)):
@@ -98,7 +98,7 @@ def _prepare(machine: Machine, patterns: Sequence[str]) -> list[FileState]:
     return states
 
 
-@remote("edited_files.restore_states")
+@remote
 def _restore_states(machine: Machine, states: Sequence[FileState]) -> None:
     for path, link, uid, gid, mode, label in states:
         with _parent(path) as (directory, name):

@@ -64,7 +64,7 @@ def require_none(node: Node, directories: Sequence[str], kept: Sequence[str]) ->
         "after the setup" if logins else None
 
 
-@remote("holders.find")
+@remote
 def find(machine: Machine, directories: Sequence[str], kept: Sequence[str]
          ) -> list[tuple[str, bool]]:
     """Describe each process that holds one of the directories, with True if it is tolerated."""

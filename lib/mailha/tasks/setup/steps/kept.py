@@ -61,7 +61,7 @@ def boot_states(node: Node) -> dict[str, str]:
     return dict(re.findall(r"(\S+) (\S+)", node.read(BOOT_RECORD) or ""))
 
 
-@remote("kept.boot_files")
+@remote
 def boot_files(machine: Machine, ips: Sequence[str]) -> dict[str, str]:
     """Return the files that assign one of these addresses at boot, each with that address."""
     return boot_addresses.find(machine, ips)

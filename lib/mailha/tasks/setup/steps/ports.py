@@ -18,7 +18,7 @@ from mailha.steps import private_ports
 from mailha.steps.state import Uncommitted
 
 
-@remote("ports.facts")
+@remote
 def _facts(machine: Machine, listed: str) -> dict[str, Any]:
     return asdict(port_check.collect(machine, contents.parse(listed), is_active=False))
 
@@ -61,7 +61,7 @@ def reload(machine: Machine) -> str:
     return f"{closed_ports.FILE} is in effect."
 
 
-@remote("ports.remove")
+@remote
 def remove(machine: Machine) -> bool:
     """Delete the table, and the list if setup has made it. Return True if there was a list."""
     closed_ports.unload(machine)

@@ -78,7 +78,7 @@ class Configure(Uncommitted):
         return configure(self.pair, rows)
 
 
-@remote("program_settings.incomplete_rows")
+@remote
 def _incomplete_rows(machine: Machine) -> list[int]:
     """Return the position in programs.TABLE of each program that lacks a setting."""
     site = contents.read(machine)

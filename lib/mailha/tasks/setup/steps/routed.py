@@ -34,7 +34,7 @@ def _timeout(mover: Primitive) -> float:
     return float(routed.setting(mover.parameters, MOVE_TIMEOUT))
 
 
-@remote("routed.move_here")
+@remote
 def _move_here(
     machine: Machine, resource: str, ip: str, command: str, node: str, seconds: float
 ) -> str:
@@ -48,7 +48,7 @@ def _move_here(
         move.end()
 
 
-@remote("routed.cancel")
+@remote
 def _cancel(machine: Machine, resource: str) -> None:
     AddressMove(machine, resource).end()
 
@@ -151,7 +151,7 @@ def roll_back(pair: Pair) -> str:
     return ""
 
 
-@remote("routed.wait_for_arrival")
+@remote
 def _wait_for_arrival(machine: Machine) -> str:
     late = arrival.wait_for_arrival(machine)
     return late.problem if late else ""

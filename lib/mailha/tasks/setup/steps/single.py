@@ -299,7 +299,7 @@ class WriteSiteUnit(Step):
         self.node.run(["systemctl", "enable", "--quiet", SINGLE_UNIT], timeout=units.RELOAD_TIMEOUT)
 
 
-@remote("single.write_drop_ins")
+@remote
 def _write_drop_ins(machine: Machine, names: Sequence[str]) -> None:
     node = local(machine)
     for name in names:

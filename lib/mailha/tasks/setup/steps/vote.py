@@ -97,7 +97,7 @@ def _base64_certificate(output: bytes) -> bytes:
     return text[: 4 * math.ceil(size / 3)]
 
 
-@remote("witness.port_error")
+@remote
 def port_error(machine: Machine, host: str) -> str:
     """Return why this node cannot connect to corosync-qnetd, "" if it can."""
     try:
