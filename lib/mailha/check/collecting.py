@@ -439,8 +439,7 @@ def passwords(here: Inspection) -> Passwords | None:
     directories = [resource.value("directory") for resource in disks.filesystems(here.cib)]
     files = (product.accounts(machine, TIMEOUT).sasldb for product in here.products)
     file = next(filter(None, files), "")
-    if not file or any(file.startswith(f"{directory.rstrip('/')}/")
-                       for directory in directories if directory) \
+    if not file or mounts.is_within(file, filter(None, directories)) \
             or not machine.files.exists(file):
         return None
     entries = cyrus.list_sasldb(machine, file, TIMEOUT)

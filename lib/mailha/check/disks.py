@@ -16,6 +16,7 @@ from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node import drbd
+from mailha.node.mounts import is_at_or_below
 from mailha.products.catalog import in_cluster
 
 GUARD = "ocf:mailha:fencing-guard"
@@ -213,5 +214,4 @@ def _start_order_problems(situation: Situation) -> Iterator[Finding]:
 
 def _contains(mount_point: str, paths: Iterable[str]) -> bool:
     """Return True if one of the paths is at or below a mount point."""
-    return bool(mount_point) and any(f"{place}/".startswith(f"{mount_point.rstrip('/')}/")
-                                     for place in paths)
+    return bool(mount_point) and any(is_at_or_below(place, mount_point) for place in paths)

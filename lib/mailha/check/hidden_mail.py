@@ -20,10 +20,10 @@ from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import mounts
 from mailha.node.commands import exit_error
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.paths import SAN_MANUAL
 from mailha.services import contents
 from mailha.site.directories import originals
-from mailha.site.inventory.places import is_within
 from mailha.site.model.model import has_site
 from mailha.sync import ssh_keys
 

@@ -21,8 +21,8 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node import data_links, mounts, paths
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.services import contents
-from mailha.site.inventory.places import is_within
 
 MAX_LINKS = 5
 TIMEOUT = 10.0

@@ -10,9 +10,9 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.machine import Machine
-from mailha.node.mounts import Mount
+from mailha.node.mounts import Mount, is_within
 from mailha.services import contents
-from mailha.site.inventory.places import is_volume, is_within
+from mailha.site.inventory.places import is_volume
 
 
 class OwnDisks:

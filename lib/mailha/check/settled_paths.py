@@ -10,8 +10,8 @@ from mailha.check import companions
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.services import contents
-from mailha.site.inventory.places import is_within
 from mailha.site.model.model import SYNC
 from mailha.sync import selection, settings
 from mailha.sync.selection import NOT_SELECTED, Selection

@@ -35,12 +35,12 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.peering import ssh
 from mailha.products.catalog import of_resource
 from mailha.services import records
 from mailha.site.inventory import places
 from mailha.site.inventory.packages import SITE, PackageDatabase, PackageReader
-from mailha.site.inventory.places import is_within
 from mailha.site.inventory.survey import POSTFIX_DIRECTORIES
 from mailha.site.model.model import has_site
 from mailha.sync import pause

@@ -12,7 +12,7 @@ that its caller considers safe to access.
 
 from __future__ import annotations
 
-from typing import Collection, Iterator, NamedTuple
+from typing import Collection, Iterable, Iterator, NamedTuple
 
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -77,6 +77,19 @@ def normalize_path(path: str) -> str:
 def is_at_or_below(path: str, directory: str) -> bool:
     """Return True if the path is the directory or is below it. Links are not resolved."""
     return (path + "/").startswith(directory.rstrip("/") + "/")
+
+
+def is_below(path: str, directory: str) -> bool:
+    """Return True if the path is below the directory, whose name must not end with a slash.
+
+    So the root is "", and path[len(directory):] is always the rest of the path, with its slash.
+    """
+    return path.startswith(directory + "/")
+
+
+def is_within(path: str, directories: Iterable[str]) -> bool:
+    """Return True if the path is at or below one of the directories."""
+    return any(is_at_or_below(path, directory) for directory in directories)
 
 
 def overlap(first: str, second: str) -> bool:

@@ -20,6 +20,7 @@ from mailha.node import editor
 from mailha.node.commands import ChildFailed
 from mailha.node.files import failure
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.calls import remote
 from mailha.pair.copying import COPY_TIMEOUT, rsync
 from mailha.pair.node import Node, local
@@ -27,7 +28,6 @@ from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.services import contents, guards
 from mailha.services.contents import Contents
 from mailha.site.inventory.packages import PackageDatabase, matcher
-from mailha.site.inventory.places import is_within
 from mailha.site.model.model import Pair
 from mailha.steps import host_names, named_paths, skeleton
 from mailha.steps.state import Uncommitted

@@ -15,11 +15,11 @@ from typing import Any, Sequence
 from mailha.check.needs import paths
 from mailha.common.errors import join_names
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.calls import remote
 from mailha.pair.copying import COPY_TIMEOUT, rsync
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site.inventory.places import is_within
 from mailha.site.inventory.survey import INVENTORY_TIMEOUT
 from mailha.site.model.model import Pair
 from mailha.steps import skeleton

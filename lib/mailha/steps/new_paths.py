@@ -18,6 +18,7 @@ from mailha.check.needs.paths import RECORD, CreatedPaths, PathSearch
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.peering import peers, ssh
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.ownership import MAILDROP, MESSAGES
@@ -108,12 +109,12 @@ def receive(machine: Machine, request: str) -> None:
     skipped = _skipped(machine, site)
     old, new = documents.read(machine, RECORD, CreatedPaths), CreatedPaths(machine.clock.wall())
     for path, copy in sorted(copies.items()):
-        if places.is_within(path, skipped):
+        if is_within(path, skipped):
             continue
         real = os.path.realpath(machine.root + path).removeprefix(machine.root)
         exists = os.path.lexists(machine.root + path)
         own_inode = old.inodes.get(path, 0) if old and exists else 0
-        if places.is_within(real, skipped) or (exists and not own_inode):
+        if is_within(real, skipped) or (exists and not own_inode):
             continue
         try:
             _require_owner(copy)

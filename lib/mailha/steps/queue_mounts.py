@@ -9,6 +9,7 @@ from typing import NamedTuple, Sequence
 from mailha.node import editor, labels
 from mailha.node.files import failure
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_below
 from mailha.pair.calls import remote
 from mailha.pair.node import CommandFailed, Node
 from mailha.products.postfix.agent import DEFAULT_QUEUE
@@ -36,7 +37,7 @@ def listed(node: Node, file: str = FSTAB) -> list[QueueMount]:
             continue
         source, target, _, options = fields[:4]
         is_bind = not {"bind", "rbind"}.isdisjoint(options.split(","))
-        if is_bind and any(path.startswith(f"{DEFAULT_QUEUE}/") for path in (source, target)):
+        if is_bind and any(is_below(path, DEFAULT_QUEUE) for path in (source, target)):
             queue_mounts.append(QueueMount(source, target, options))
     return queue_mounts
 

@@ -109,7 +109,7 @@ def _homes_below(homes: Mapping[str, Home], directories: Iterable[str]
                  ) -> Iterator[tuple[str, Home, str]]:
     for directory in sorted(directories):
         for user, home in homes.items():
-            if home.path.startswith(directory + "/"):
+            if mounts.is_below(home.path, directory):
                 yield user, home, directory
 
 

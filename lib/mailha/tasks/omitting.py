@@ -13,6 +13,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ENVIRONMENT
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.products import dumps
 from mailha.products.database_servers import is_database
 from mailha.products.dumps import raw_files
@@ -20,7 +21,6 @@ from mailha.services.clients import LIST_NAME
 from mailha.site.backup import layout
 from mailha.site.backup.dumping import DumpRunner
 from mailha.site.backup.layout import DatabaseDump
-from mailha.site.inventory.places import is_within
 from mailha.steps.databases import locate
 from mailha.tasks.description import Description, OmittedFiles
 

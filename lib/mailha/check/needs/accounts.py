@@ -22,6 +22,7 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_below
 from mailha.sync import accounts, system_accounts
 from mailha.sync.account_files import read_rows
 from mailha.sync.system_accounts import (GROUPS, HUMAN_IDS, NAME, PRIVILEGED_GROUPS, USERS, Rows,
@@ -154,7 +155,7 @@ def _used_by_files(service: ServiceSources) -> Iterator[tuple[str, str, str]]:
 def settings(file: ConfigurationFile) -> Iterator[tuple[str, str]]:
     """Yield the words that stand where a file would name a user or a group."""
     for line in file.lines:
-        if file.path.startswith(f"{CRON}/") and (job := _CRON_USER.match(line)):
+        if is_below(file.path, CRON) and (job := _CRON_USER.match(line)):
             yield USERS, job[1]
         for user, group in _USER_SETTING.findall(line):
             yield USERS, user

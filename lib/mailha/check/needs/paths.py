@@ -29,11 +29,11 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services.contents import Contents
 from mailha.site.inventory import places
 from mailha.site.inventory.packages import SITE, PackageReader, kind_of, matcher
-from mailha.site.inventory.places import is_within
 from mailha.sync import needed
 from mailha.sync.scanning import LARGEST_FILE
 from mailha.sync.selection import NOT_SELECTED, select_site

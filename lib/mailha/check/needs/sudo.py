@@ -23,9 +23,10 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.services.contents import Contents
 from mailha.site.inventory.packages import SITE, kind_of
-from mailha.site.inventory.places import is_within, matches, read_text
+from mailha.site.inventory.places import matches, read_text
 from mailha.sync.account_files import SUDOERS, is_system, members_of, read_rows
 from mailha.sync.system_accounts import (
     ADMIN_GROUPS,

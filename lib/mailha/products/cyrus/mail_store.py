@@ -13,7 +13,7 @@ from typing import Collection, Iterator, Sequence
 from mailha.cluster.cib import Resource
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.node.mounts import is_at_or_below
+from mailha.node.mounts import is_at_or_below, is_within
 from mailha.products.counters import opened
 from mailha.products.cyrus import index, mailboxes
 from mailha.products.cyrus.group import NAME
@@ -45,7 +45,7 @@ class CyrusStore:
 
     def repair(self, directories: Collection[str]) -> list[str]:
         """Add the mailboxes that mailboxes.db lacks, and reconstruct the changed ones."""
-        own = {path for path in directories if _is_within(path, self._partitions)}
+        own = {path for path in directories if is_within(path, self._partitions)}
         if not own:
             return []
         for directory in own:
@@ -82,7 +82,7 @@ class CyrusStore:
 
     def _is_absent(self, partition: str) -> bool:
         is_empty = not self._machine.files.names(partition)
-        return is_empty and not _is_within(partition, self._restored)
+        return is_empty and not is_within(partition, self._restored)
 
     def _correct_index(self, directory: str) -> None:
         """Without this, reconstruct would make a new index, and lose the flags."""
@@ -188,10 +188,6 @@ def _read_header(directory: str) -> tuple[str, str, str]:
 def _batches(names: Sequence[str]) -> Iterator[Sequence[str]]:
     for first in range(0, len(names), mailboxes.BATCH_SIZE):
         yield names[first : first + mailboxes.BATCH_SIZE]
-
-
-def _is_within(path: str, directories: Collection[str]) -> bool:
-    return any(is_at_or_below(path, directory) for directory in directories)
 
 
 def stores(

@@ -17,6 +17,7 @@ from mailha.node import selinux
 from mailha.node.commands import ChildFailed
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_below
 from mailha.products.cyrus import (config_reader, damaged_mailboxes, master, profile, saslauthd,
                                    upgrade)
 from mailha.products.cyrus.group import PID_DIRECTORY, RUN_DIRECTORY, Configurations, CyrusInstance
@@ -272,7 +273,7 @@ class Cyrus(MailServer):
                                      for ancestor in _with_parents(path)}):
                 is_parent = directory.startswith(profile.MEMORY) \
                     and directory not in socket_directories \
-                    and any(path.startswith(directory + "/") for path in directories)
+                    and any(is_below(path, directory) for path in directories)
                 _make(machine, directory, PARENT_MODE if is_parent else SOCKETS_MODE,
                       entry.pw_uid, entry.pw_gid)
             return b""

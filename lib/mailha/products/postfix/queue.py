@@ -117,7 +117,7 @@ def _paths_to_keep_visible(machine: Machine, local: str, timeout: float) -> list
         # Skip a mount whose source was removed, because the kernel cannot bind it.
         parts = {os.path.relpath(path, local)
                  for path in paths.union(_socket_directories(local, table))
-                 if path.startswith(f"{local}/") and os.path.exists(path)
+                 if mounts.is_below(path, local) and os.path.exists(path)
                  and not table.find(os.path.normpath(path)).deleted}
         return os.fsencode("\0".join(sorted(
             part for part in parts if part.split("/")[0] not in (*ownership.MESSAGES, MAILDROP))))
@@ -192,7 +192,7 @@ def _copy_socket_directories(shared: str, local: str, sockets: Sequence[str]) ->
     for socket in sockets:
         for parent in reversed(pathlib.Path(os.path.normpath(socket)).parents):
             part = str(parent).removeprefix(local)
-            if str(parent).startswith(f"{local}/") and not os.path.lexists(parent):
+            if mounts.is_below(str(parent), local) and not os.path.lexists(parent):
                 with editor.locate(shared, part) as (directory, name):
                     empty_copies.create(local, empty_copies.describe(part, directory, name))
     return b""

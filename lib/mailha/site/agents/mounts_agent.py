@@ -100,7 +100,7 @@ def _mount(call: Call, machine: Machine, directory: str, source: str,
         with parents.copied(machine.root + source, machine.root + directory):
             run("mkdir", "-p", directory)
     for path in node_local_paths:
-        if path.startswith(f"{directory}/") and machine.files.exists(path):
+        if mounts.is_below(path, directory) and machine.files.exists(path):
             place = source + path[len(directory):]
             if mounts.is_mountpoint(machine, place):
                 continue

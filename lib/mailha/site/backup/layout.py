@@ -17,6 +17,7 @@ from mailha.cluster.pacemaker import Status
 from mailha.common import errors
 from mailha.node import mounts, systemd
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.products.catalog import of_resource
 from mailha.products.database_servers import PACEMAKER
 from mailha.products.dumps import DUMPS, client_command, kind_of, sqlite
@@ -25,7 +26,7 @@ from mailha.services.clients import CLIENTS_AGENT, LIST_NAME
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
 from mailha.site.addresses import addresses
 from mailha.site.agents import unit_guards
-from mailha.site.inventory.places import is_within, topmost
+from mailha.site.inventory.places import topmost
 from mailha.site.model import mail_service
 from mailha.site.model.model import STORAGE, SYNC
 from mailha.site.records import spare

@@ -17,10 +17,11 @@ from typing import Collection, Iterable, Iterator, Sequence
 
 from mailha.node import documents, labels, mounts
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.calls import remote
 from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site.inventory.packages import PackageDatabase
-from mailha.site.inventory.places import is_within, relocation_targets, topmost
+from mailha.site.inventory.places import relocation_targets, topmost
 from mailha.sync import safe_paths
 
 RECORD = "/var/lib/mailha/originals.json"
@@ -62,7 +63,7 @@ def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] 
         if directory in fixed:
             continue
         old, new = directory + BACKUP_SUFFIX, f"{directory}.new{BACKUP_SUFFIX}"
-        staying = [path for path in topmost(kept) if path.startswith(f"{directory}/")]
+        staying = [path for path in topmost(kept) if mounts.is_below(path, directory)]
         skeleton = _skeleton(database, directory, staying, targets)
         if _has_data(directory, skeleton, staying):
             for path in filter(os.path.lexists, (old, new)):
@@ -92,7 +93,7 @@ def _unused_name(directory: str) -> str:
 def _skeleton(database: PackageDatabase, directory: str, staying: Sequence[str],
               link_targets: Sequence[str]) -> set[str]:
     """Return the paths below a directory that a node needs while it is the standby."""
-    paths = {path for path in database.owners if path.startswith(f"{directory}/")}
+    paths = {path for path in database.owners if mounts.is_below(path, directory)}
     leaves = [*staying, *(path for path in link_targets if is_within(path, [directory]))]
     if directory == "/home" and os.path.isdir(directory):
         leaves += [f"/home/{name}/.ssh/authorized_keys" for name in os.listdir(directory)]

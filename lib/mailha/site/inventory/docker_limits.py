@@ -12,13 +12,14 @@ from typing import Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.calls import remote
 from mailha.services import contents
 from mailha.services.contents import MAILSERVER, Contents
 from mailha.site.docker import engine
 from mailha.site.docker.engine import Container
 from mailha.site.inventory import docker_storage, messages, units
-from mailha.site.inventory.places import is_within, read_text
+from mailha.site.inventory.places import read_text
 
 SETTINGS = "/etc/docker/daemon.json"
 

@@ -10,11 +10,11 @@ from typing import Any, Iterator, Mapping
 
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.node.mounts import MountTable
+from mailha.node.mounts import MountTable, is_within
 from mailha.pair.calls import remote
 from mailha.site.docker import engine
 from mailha.site.inventory.packages import SITE, PackageDatabase
-from mailha.site.inventory.places import ALWAYS_MOVING, is_within, matches, may_move, read_text
+from mailha.site.inventory.places import ALWAYS_MOVING, matches, may_move, read_text
 
 COPIED = ("/etc",)
 VOLATILE = ("/run", "/tmp", "/var/tmp", "/dev/shm")

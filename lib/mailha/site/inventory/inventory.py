@@ -19,13 +19,13 @@ from mailha.agent import loading
 from mailha.common import errors
 from mailha.node import mounts, selinux
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.services import contents, guards
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_storage, machine_services, plugins, units, used_paths
 from mailha.site.inventory.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.inventory.places import (ALWAYS_MOVING, PARENTS, SYSTEM_DIRECTORIES, SitePaths,
-                                          has_users, is_volume, is_within, matches, read_text,
-                                          topmost)
+                                          has_users, is_volume, matches, read_text, topmost)
 from mailha.site.inventory.units import InventoryUnit
 from mailha.sync import own_files
 from mailha.sync.account_files import administrators
@@ -146,7 +146,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     result.kept += {f"{directory}/{path[len(directory) + 1:].partition('/')[0]}"
                     for directory in ALWAYS_MOVING.intersection(result.directories)
                     for path in programs
-                    if path.startswith(f"{directory}/")}
+                    if mounts.is_below(path, directory)}
     result.files = [path for path in result.files
                     if not is_within(path.rstrip("/"), [*result.directories, *result.kept])]
     nested_mounts = [mount for mount in table if is_within(mount.mount_point, result.directories)

@@ -13,11 +13,11 @@ from typing import Iterator, Sequence
 
 from mailha.node.files import read_beginning
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.calls import remote
 from mailha.products.dovecot import doveadm
 from mailha.products.postfix import settings as postfix
 from mailha.site.inventory.docker_storage import container_mounts
-from mailha.site.inventory.places import is_within
 
 SUBJECT = "mailha-rehearsal"
 """The prefix of the subject of each test message."""

@@ -17,11 +17,12 @@ from typing import Collection, Iterable
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.node.mounts import Mount, is_at_or_below
+from mailha.node.mounts import Mount, is_at_or_below, is_within
 from mailha.node.packages import Version
 from mailha.node.paths import locate_each
 from mailha.site.inventory.packages import SITE, PackageDatabase, kind_of, matcher
 from mailha.sync.account_files import is_entry
+from mailha.sync.selection import ancestors
 from mailha.sync.system_accounts import is_os_account
 
 PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /var/kerberos /opt /mnt "
@@ -109,8 +110,8 @@ class SitePaths:
         self._os_users = _os_users(machine)
         self._foreign = {mount.mount_point for mount in mounts.mounts(machine)
                          if not is_volume(mount)}
-        self._site_directories = _ancestors(path for path in database.paths_of(SITE)
-                                            if path.startswith("/usr/"))
+        self._site_directories = set(ancestors(path for path in database.paths_of(SITE)
+                                               if path.startswith("/usr/"))) - {""}
         self._site_paths = database.site_paths()
         self._skipped = {*taken, *kept, *self._foreign}
         self.directories: list[str] = []
@@ -331,11 +332,6 @@ def topmost(paths: Iterable[str]) -> list[str]:
             if not any(path != top and is_at_or_below(path, top) for top in unique)]
 
 
-def is_within(path: str, directories: Iterable[str]) -> bool:
-    """Return True if a path is at or below one of the directories."""
-    return any(is_at_or_below(path, directory.rstrip("/")) for directory in directories)
-
-
 def matches(machine: Machine, *patterns: str) -> list[str]:
     """Return the paths that match these glob(7) patterns."""
     paths = []
@@ -365,11 +361,3 @@ def _os_users(machine: Machine) -> set[int]:
 
 def _contains(directory: str, paths: Iterable[str]) -> bool:
     return any(is_at_or_below(path, directory) for path in paths)
-
-
-def _ancestors(paths: Iterable[str]) -> set[str]:
-    ancestors: set[str] = set()
-    for path in paths:
-        while (path := path.rpartition("/")[0]) and path not in ancestors:
-            ancestors.add(path)
-    return ancestors

@@ -11,10 +11,9 @@ from typing import Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.node.mounts import Mount, MountTable, is_at_or_below
+from mailha.node.mounts import Mount, MountTable, is_at_or_below, is_within
 from mailha.pair.calls import remote
 from mailha.site.inventory.docker_storage import machine_mounts
-from mailha.site.inventory.places import is_within
 
 RESTRICTIONS = ("nosuid", "nodev", "noexec")
 """The mount options that each directory keeps. A bind mount can have them on its own."""

@@ -10,8 +10,9 @@ from typing import Collection, Iterable, Iterator, Mapping, Sequence
 
 from mailha.node import mounts
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.site.inventory.packages import BASE, SITE, PackageDatabase, kind_of, matcher
-from mailha.site.inventory.places import is_volume, is_within, matches, read_text
+from mailha.site.inventory.places import is_volume, matches, read_text
 from mailha.site.inventory.references import Caller, References
 from mailha.site.inventory.units import InventoryUnit
 from mailha.sync.scanning import LARGEST_FILE

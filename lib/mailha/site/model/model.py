@@ -14,6 +14,7 @@ from mailha.cluster.constraints import needed_by, on_same_node
 from mailha.cluster.devices import uses_watchdog
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
+from mailha.node.mounts import is_below
 from mailha.node.sockets import canonical
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
@@ -334,7 +335,7 @@ def volumes_of(mounts: list[Resource], listed: Contents) -> list[Volume]:
         if mount.value("directory") in bound:
             continue
         place = mount.value("directory").rstrip("/")
-        directories = [path for path, source in sources.items() if source.startswith(f"{place}/")]
+        directories = [path for path, source in sources.items() if is_below(source, place)]
         volumes.append(Volume(mount.value("device"), place, directories, mount.identifier))
     return volumes
 

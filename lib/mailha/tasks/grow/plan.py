@@ -13,6 +13,7 @@ from typing import NamedTuple, Sequence
 
 from mailha.agent.values import Invalid
 from mailha.common import errors
+from mailha.node.mounts import is_at_or_below
 from mailha.node.space import format_size
 from mailha.pair.node import Node
 from mailha.pair.paths import SAN_MANUAL
@@ -110,7 +111,7 @@ def choose(volumes: Sequence[Volume], directory: str, request: SizeRequest | Non
         holders = {}
         for volume in volumes:
             for path in (volume.place, *volume.directories):
-                if f"{os.path.normpath(directory)}/".startswith(f"{path.rstrip('/')}/"):
+                if is_at_or_below(os.path.normpath(directory), path):
                     holders[path] = volume
         if not holders:
             raise errors.Failed(

@@ -16,9 +16,9 @@ from typing import Iterable, Iterator, Sequence
 
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
+from mailha.node.mounts import is_within
 from mailha.products import counters, dumps
 from mailha.products.counters import MANUAL, DatabaseCounters
-from mailha.site.inventory.places import is_within
 from mailha.steps.counters import (
     counters_in_database,
     FILES,

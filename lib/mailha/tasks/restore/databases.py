@@ -12,10 +12,10 @@ import tarfile
 from typing import IO, Callable
 
 from mailha.common import errors
+from mailha.node.mounts import is_below, is_within
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed
 from mailha.products.dumps import sqlite
-from mailha.site.inventory.places import is_within
 from mailha.steps import databases
 from mailha.sync import safe_paths
 from mailha.tasks.restore.extracted import OF_DISK, ExtractedBackup
@@ -56,7 +56,7 @@ def load_sqlite(
             content = archive.extractfile(member)
             if not content:
                 continue
-            has_come_from_backup = path.startswith(f"{top}/") and is_restored(path)
+            has_come_from_backup = is_below(path, top) and is_restored(path)
             if not has_come_from_backup:
                 continue
             try:

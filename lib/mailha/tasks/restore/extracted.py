@@ -16,6 +16,7 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node import parents
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.node.packages import Version
 from mailha.products.catalog import PRODUCTS
 from mailha.products.dumps import kind_of, sqlite
@@ -26,7 +27,7 @@ from mailha.services import contents, release
 from mailha.services.data import MARKER
 from mailha.site.backup import layout
 from mailha.site.docker import engine
-from mailha.site.inventory.places import is_within, matches, read_text
+from mailha.site.inventory.places import matches, read_text
 from mailha.site.records import spare
 from mailha.steps import skeleton
 from mailha.steps.state import MOVED

@@ -15,6 +15,7 @@ from typing import Callable, Iterator, Mapping
 
 from mailha.common import errors
 from mailha.node import mounts
+from mailha.node.mounts import is_within
 from mailha.products import programs
 from mailha.products.mariadb import data_directory
 from mailha.products.postfix import integrity
@@ -22,7 +23,7 @@ from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.services import contents
 from mailha.services.contents import JOBS, MTA, RESTORED, RESTORED_SITE
 from mailha.site.backup import layout
-from mailha.site.inventory.places import ALWAYS_MOVING, is_volume, is_within
+from mailha.site.inventory.places import ALWAYS_MOVING, is_volume
 from mailha.steps import configuration, queue_mounts, skeleton, sudo_rules, units, users
 from mailha.steps.step import Step
 from mailha.sync import accounts

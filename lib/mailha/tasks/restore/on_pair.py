@@ -13,6 +13,7 @@ from typing import Collection, Iterator
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.cluster import Cluster
 from mailha.products.catalog import in_cluster
 from mailha.products.dumps import kind_of
@@ -21,7 +22,6 @@ from mailha.site.addresses import addresses
 from mailha.site.backup import layout
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_storage
-from mailha.site.inventory.places import is_within
 from mailha.steps import runner, transitions, units, users
 from mailha.steps.counters import NAME as COUNTERS
 from mailha.steps.runner import Reporter

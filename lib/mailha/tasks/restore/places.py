@@ -16,12 +16,12 @@ from typing import Collection, ContextManager, Sequence
 from mailha.common import errors
 from mailha.node import mounts, space
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY
 from mailha.pair.node import Node, local
 from mailha.products.bluemind import profile as bluemind
 from mailha.products.database_servers import is_database
 from mailha.services.data import MIN_FREE
-from mailha.site.inventory.places import is_within
 from mailha.steps.step import Step
 from mailha.sync import generation, safe_paths, selection
 from mailha.tasks.description import Description
@@ -46,7 +46,7 @@ def new_place(
     """
     disk = mounts.mounts(machine).find(source).mount_point
     staying = {*spared, *own_files(machine, [path], generation.NAME)}
-    below = sorted(name for name in staying if name.startswith(f"{path}/"))
+    below = sorted(name for name in staying if mounts.is_below(name, path))
     has_database = is_database(source) or is_database(copy or source)
     is_database_disk = has_database and source == disk
     return DataPlace(path, path, disk, source, below, is_database_disk)
@@ -105,7 +105,7 @@ def _move_contents(node: Node, old: str, new: str, spared: Sequence[str], path: 
             belongs_to_disk = path == "" and entry.name.startswith(OF_DISK)
             if below in spared or belongs_to_disk:
                 continue
-            holds_spared_path = any(name.startswith(f"{below}/") for name in spared)
+            holds_spared_path = any(mounts.is_below(name, below) for name in spared)
             if holds_spared_path and entry.is_dir(follow_symlinks=False):
                 _mirror(source, target, f"/{entry.name}")
                 _move_contents(node, old, new, spared, below)

@@ -264,7 +264,7 @@ def _local_paths(pair: Pair, source: str, place: str) -> list[str]:
     mounted = pair.active.call(_mounted_below, directory=source)
     paths = {path[len(source) + 1 :] for path in mounted}
     for path in pair.site.contents.machine:
-        if path.startswith(f"{place}/"):
+        if mounts.is_below(path, place):
             paths.add(path.removeprefix(f"{place}/"))
     return sorted(paths)
 

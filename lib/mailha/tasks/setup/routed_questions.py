@@ -12,12 +12,12 @@ from mailha.agent.values import Invalid, Path, Type
 from mailha.common import errors
 from mailha.console.questions import YES, Questions, validate_yes_no
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.products.product import Primitive, operations
 from mailha.site.addresses import address_move
 from mailha.site.agents.address_agent import AGENT, MOVE_TIMEOUT, OUTSIDE_TEST
-from mailha.site.inventory.places import is_within
 from mailha.site.model.model import Pair, Site
 from mailha.site.observe import routed
 from mailha.steps import corosync

@@ -20,10 +20,10 @@ from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
 from mailha.findings.finding import NOTE, Finding
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.cluster import Cluster
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.services import contents
-from mailha.site.inventory.places import is_within
 from mailha.site.model.model import Pair, Site
 from mailha.site.records import watch_settings
 from mailha.steps import config_sync, configuration, runner

@@ -9,6 +9,7 @@ from mailha.common import errors
 from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.node import CommandFailed, Node
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -19,7 +20,6 @@ from mailha.site.addresses.addresses import FloatingAddress
 from mailha.site.docker import engine
 from mailha.site.inventory import docker_storage, survey
 from mailha.site.inventory.inventory import Inventory
-from mailha.site.inventory.places import is_within
 from mailha.site.inventory.survey import SiteSurvey
 from mailha.site.model.model import Pair, Site
 from mailha.site.render import render

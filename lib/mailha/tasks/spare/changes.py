@@ -9,8 +9,8 @@ from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node.commands import ChildResult, describe_exit
+from mailha.node.mounts import is_within
 from mailha.products.dumps.sqlite import SIDE_FILES
-from mailha.site.inventory.places import is_within
 from mailha.sync.selection import ancestors
 
 ANY_FILE = "+! */"

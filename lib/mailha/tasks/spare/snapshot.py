@@ -19,10 +19,10 @@ import stat
 from typing import Callable, Iterable, Iterator, Sequence
 
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.products.counters import opened
 from mailha.products.database_servers import is_database
 from mailha.products.dumps.sqlite import CLOCK_TICK, SIDE_FILES
-from mailha.site.inventory.places import is_within
 from mailha.sync import safe_paths
 from mailha.sync.selection import ancestors
 

@@ -28,10 +28,10 @@ from mailha.common import activity, errors
 from mailha.node import documents, space, stalls
 from mailha.node.commands import ENVIRONMENT, describe_exit
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.copying import FILES_VANISHED
 from mailha.site.backup import layout
 from mailha.site.backup.layout import DatabaseDump
-from mailha.site.inventory.places import is_within
 from mailha.site.records.spare import RUN_DIRECTORY
 from mailha.status.gather import View
 from mailha.steps.runner import Reporter

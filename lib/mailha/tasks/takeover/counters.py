@@ -19,13 +19,13 @@ from mailha.cluster.pacemaker import Status
 from mailha.common import errors
 from mailha.node.files import failure
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.copying import COPY_TIMEOUT
 from mailha.pair.node import CommandFailed, local
 from mailha.products import dumps
 from mailha.products.catalog import of_resource
 from mailha.products.counters import MANUAL, DatabaseCounters, continued
 from mailha.site.backup import layout
-from mailha.site.inventory.places import is_within
 from mailha.site.model import mail_service
 from mailha.steps import counters, databases, transitions
 from mailha.steps.placement import QUIET_POLLS

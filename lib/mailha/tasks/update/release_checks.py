@@ -12,13 +12,13 @@ from typing import Any, Sequence
 from mailha.common import errors
 from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.calls import remote
 from mailha.pair.node import Node, local
 from mailha.products import config_tests
 from mailha.services import contents
 from mailha.site.inventory import inventory, survey, units
 from mailha.site.inventory.packages import PackageDatabase
-from mailha.site.inventory.places import is_within
 from mailha.site.model.model import Site
 from mailha.steps import configuration
 from mailha.steps.switchover import CONFIG_SYNC

@@ -13,6 +13,7 @@ from typing import Collection, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.mounts import is_within
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
 from mailha.pair.copying import COPY_TIMEOUT
@@ -23,7 +24,6 @@ from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site.directories import originals
 from mailha.site.inventory import messages
-from mailha.site.inventory.places import is_within
 from mailha.site.inventory.units import open_files, processes
 from mailha.site.model.model import Pair
 from mailha.site.render import render

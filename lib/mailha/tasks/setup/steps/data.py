@@ -217,7 +217,7 @@ def _copy_recent_files(
 ) -> None:
     expression = []
     for path in kept:
-        if path.startswith(f"{directory}/"):
+        if mounts.is_below(path, directory):
             expression += ["-path", escape_pattern(path), "-prune", "-o"]
     expression += ["-type", "f", "-newerct", f"@{since - MMAP_WRITE_DELAY}"]
     _run_rsync(node, shell(COPY_SELECTED, directory, source, *expression))
@@ -236,7 +236,7 @@ def excludes(directory: str, kept: Sequence[str]) -> list[str]:
     return [
         f"--exclude={escape_pattern(path[len(directory) :])}/**"
         for path in kept
-        if path.startswith(f"{directory}/")
+        if mounts.is_below(path, directory)
     ]
 
 

@@ -17,12 +17,12 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.disks import REMOVED
 from mailha.node.machine import Machine
-from mailha.node.mounts import MountTable
+from mailha.node.mounts import MountTable, is_within
 from mailha.pair.calls import remote
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.site.inventory import units
-from mailha.site.inventory.places import MAILBOXES, is_within
+from mailha.site.inventory.places import MAILBOXES
 from mailha.site.inventory.source_mounts import location, paths_to, trees
 from mailha.sync.account_files import administrators
 
