@@ -5,7 +5,7 @@ A part imports only the parts above it in this list. A module also imports only 
 and from those that the package needs. packages/split.py and a test read this list.
 
 mailha-common
-    common      errors, the decoding of text files, and what a command is doing
+    common      errors, the decoding of text files, times as text, and what a command is doing
     node        this machine: commands, systemd, processes, sockets, files, mounts, disks, packages
     agent       the frame of an OCF agent: loading, parameters, metadata, timeout, exit reason
     cluster     Pacemaker and Corosync: configuration, status, fence devices; fencing-guard

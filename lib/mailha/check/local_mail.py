@@ -11,9 +11,9 @@ from typing import Iterator
 from mailha.check.cluster import Situation
 from mailha.check.fact_types import WaitingMail
 from mailha.common import errors
+from mailha.common.times import duration
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
-from mailha.flow.result import duration
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products import programs

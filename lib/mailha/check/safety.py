@@ -23,9 +23,10 @@ from mailha.cluster.cib import Cib, CibUnreadable, read
 from mailha.cluster.update_labels import REJOIN_REMEDY
 from mailha.cluster.devices import hidden_addresses
 from mailha.common import errors
+from mailha.common.times import duration
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, LEVELS, Finding
-from mailha.flow.result import UNKNOWN, duration
+from mailha.flow.result import UNKNOWN
 from mailha.node import documents
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine

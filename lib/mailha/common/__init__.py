@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Code that all other packages use: errors, the decoding of text files, and the activity line."""
+"""Code that all other packages use: errors, text files, times as text, and the activity line."""

@@ -12,6 +12,7 @@ from email.utils import formatdate
 from typing import Mapping, Sequence
 
 from mailha.common import errors
+from mailha.common.times import duration
 from mailha.flow import queue, smtp
 from mailha.flow.clients import (
     IMAP_PORT,
@@ -22,7 +23,7 @@ from mailha.flow.clients import (
     reply_of,
 )
 from mailha.flow.queue import NO_OUTAGE
-from mailha.flow.result import CRITICAL, MESSAGE, OK, UNKNOWN, WARNING, Outcome, duration
+from mailha.flow.result import CRITICAL, MESSAGE, OK, UNKNOWN, WARNING, Outcome
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
 from mailha.products.postfix.instances import PostfixInstance

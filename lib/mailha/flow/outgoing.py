@@ -12,8 +12,9 @@ from __future__ import annotations
 import re
 from typing import NamedTuple, Sequence
 
+from mailha.common.times import duration
 from mailha.flow import queue
-from mailha.flow.result import OK, OUTGOING, UNKNOWN, WARNING, LogSummary, Outcome, duration
+from mailha.flow.result import OK, OUTGOING, UNKNOWN, WARNING, LogSummary, Outcome
 from mailha.products.postfix.instances import PostfixInstance, words
 from mailha.products.postfix.postqueue import NULL_SENDER, QueuedMail
 from mailha.products.postfix.traffic import LoggedDelivery, LoggedTraffic

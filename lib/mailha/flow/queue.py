@@ -9,7 +9,8 @@ from __future__ import annotations
 import re
 from typing import Sequence
 
-from mailha.flow.result import CRITICAL, OK, QUEUE, WARNING, Outcome, duration
+from mailha.common.times import duration
+from mailha.flow.result import CRITICAL, OK, QUEUE, WARNING, Outcome
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
 from mailha.products.postfix.instances import PostfixInstance

@@ -234,11 +234,3 @@ class ProbeResult:
 def read(machine: Machine) -> ProbeResult | None:
     """Return the last result on this node, None if there is none."""
     return documents.read(machine, FILE, ProbeResult)
-
-
-def duration(seconds: float) -> str:
-    """Format a duration: "40 s", "12 min", "3 h", "2 days"."""
-    for unit, length, limit in (("s", 1, 120), ("min", 60, 7200), ("h", 3600, 172800)):
-        if seconds < limit:
-            return f"{max(0, seconds) // length:.0f} {unit}"
-    return f"{seconds // 86400:.0f} days"

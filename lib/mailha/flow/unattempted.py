@@ -15,7 +15,8 @@ import string
 from typing import Collection, Iterator, Sequence
 
 from mailha.common import errors
-from mailha.flow.result import OK, QUEUE, UNKNOWN, WARNING, Outcome, duration
+from mailha.common.times import duration
+from mailha.flow.result import OK, QUEUE, UNKNOWN, WARNING, Outcome
 from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.products.postfix import queue_files

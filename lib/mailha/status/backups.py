@@ -11,13 +11,13 @@ import math
 from typing import Collection, Iterable, Iterator
 
 from mailha.check.cluster import Situation
+from mailha.common.times import when
 from mailha.findings import catalog, finding
 from mailha.flow.result import OK, UNKNOWN, WARNING
 from mailha.site.model.mail_service import MailService
 from mailha.site.records import watch_settings
 from mailha.site.records.history import BackupResult, latest_backup
 from mailha.status.comparison import Comparison
-from mailha.status.parts import when
 from mailha.status.report import BackupPart, neutral
 
 MAX_AGE_DAYS = 8

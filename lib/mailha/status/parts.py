@@ -14,13 +14,13 @@ from mailha.cluster import mirrors, quorum
 from mailha.cluster.cib import all_resources
 from mailha.cluster.devices import devices
 from mailha.common.errors import join_names
+from mailha.common.times import duration, when
 from mailha.findings import catalog
 from mailha.findings import finding as levels
 from mailha.findings.effects import Takeover
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness
-from mailha.flow.result import (CRITICAL, MAX_AGE, OK, STATES, UNKNOWN, WARNING, ProbeResult,
-                                duration)
+from mailha.flow.result import CRITICAL, MAX_AGE, OK, STATES, UNKNOWN, WARNING, ProbeResult
 from mailha.node.space import Space
 from mailha.services.clients import CLIENTS_AGENT
 from mailha.site.model.mail_service import MailService, find_all
@@ -34,12 +34,6 @@ from mailha.status.report import (ACTIVE, LOST, OFFLINE, STANDBY, CopyPart, Disk
                                   MailPart, NodePart, Part, StatusReport, TimedPart, neutral)
 
 _STATE_BY_LEVEL = {levels.CRITICAL: CRITICAL, levels.WARNING: WARNING, levels.NOTE: OK}
-
-
-def when(moment: float, now: float) -> str:
-    """Return a moment as "07:12 today" or "2026-12-24 07:12"."""
-    is_today = time.localtime(moment)[:3] == time.localtime(now)[:3]
-    return time.strftime("%H:%M today" if is_today else "%Y-%m-%d %H:%M", time.localtime(moment))
 
 
 def _worst_finding(findings: Iterable[Finding], *kinds: catalog.Kind) -> Finding | None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Iterator
 
 from mailha.check.cluster import Situation
+from mailha.common.times import when
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.flow import result
@@ -17,7 +18,6 @@ from mailha.site.records import schedule
 from mailha.site.records.history import SkippedRun
 from mailha.site.records.schedule import Schedule
 from mailha.status.comparison import Comparison
-from mailha.status.parts import when
 from mailha.status.report import ServedPart, neutral
 
 

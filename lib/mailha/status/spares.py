@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from typing import Collection
 
+from mailha.common.times import duration, when
 from mailha.findings import catalog, finding
 from mailha.findings.finding import Finding
-from mailha.flow.result import CRITICAL, OK, WARNING, duration
+from mailha.flow.result import CRITICAL, OK, WARNING
 from mailha.site.records import spare
 from mailha.site.records.spare import SpareContact, SpareSettings
-from mailha.status.parts import when
 from mailha.status.report import SparePart, neutral
 
 MAX_INTERVALS = 4

@@ -24,6 +24,7 @@ from mailha.check import services
 from mailha.check.safety import QUERY_TIMEOUT
 from mailha.cluster import pacemaker
 from mailha.common import errors
+from mailha.common.times import when
 from mailha.findings import catalog
 from mailha.findings.finding import Finding
 from mailha.flow import result
@@ -231,7 +232,7 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport,
         problems += [states.Problem(topic, reported.severity, reported.headline, is_fading=True)
                      for topic, reported in ledger.reported.items()
                      if topic not in current and not topics.is_judged_by_active_node(topic)]
-    fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {summary}")
+    fencing = next(((moment, f"{node} was fenced at {when(moment, report.time)}; {summary}")
                     for moment, node in view.fencings() if report.time - moment < GRACE_PERIOD),
                    None)
     return states.RunObservation(problems, is_complete, summary, fencing)

@@ -9,14 +9,13 @@ import os
 from dataclasses import asdict
 
 from mailha.common import errors
+from mailha.common.times import duration, when
 from mailha.console.terminal import Terminal
-from mailha.flow.result import duration
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
 from mailha.site.records.spare import STATE_DIRECTORY
-from mailha.status.parts import when
 from mailha.steps import units
 from mailha.tasks import description, task
 from mailha.tasks.description import Description

@@ -9,7 +9,7 @@ from typing import NamedTuple, Sequence
 from mailha.cluster import drbd_rules, mirrors
 from mailha.cluster.drbd_rules import Newest
 from mailha.common import errors
-from mailha.flow.result import duration
+from mailha.common.times import duration
 from mailha.node import drbd, drbd_contact
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
