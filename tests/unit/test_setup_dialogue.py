@@ -110,7 +110,7 @@ BOTH = ("2001:db8::11", "2001:db8::12")
     (("2001:db8::11", ""), "192.0.2.50\n", "", "give both machines an address"),
     (("", ""), "192.0.2.50\n", "", "")])
 def test_ipv6_is_not_passed_over_in_silence(typed, capsys, own, answers, chosen, warning):
-    nodes = [ScriptedNode("alice", {"ping": OSError(), "ip -json": json.dumps(
+    nodes = [ScriptedNode("alice", {"ping": OSError(), "ip -json -6": json.dumps(
         [{"ifname": "eth0", "addr_info": [{"local": ip, "prefixlen": 64}]}])}) for ip in own]
     typed(str(answers))
     questions = Questions(FakeMachine(), answers if isinstance(answers, dict) else None)
