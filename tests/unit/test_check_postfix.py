@@ -70,6 +70,12 @@ def test_postfix_in_front_of_cyrus_buddies_needs_an_early_keepalive():
     assert "keepalive" in findings_of(situation(buddies, alice=alice, bob=bob))
 
 
+def test_keepalive_is_reported_although_the_other_node_was_not_compared():
+    state = situation(MAIL, bob=facts("bob", neighbours=postfix_at(), keepalive=7200))
+    state.facts.pop("alice", None)
+    assert "keepalive" in findings_of(state)
+
+
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
 def test_postfix_on_loopback_is_not_reported(address):
     assert "postfix" not in check(postfix_at(address), postfix_at(address))

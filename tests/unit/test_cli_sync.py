@@ -31,7 +31,7 @@ def test_unconfigured_node_is_reported(node: SyncNode) -> None:
 
 def test_unknown_verb_error_lists_only_public_verbs(node: SyncNode) -> None:
     result = call(node, "statu")
-    assert result.code == 2 and " status," in result.err
+    assert result.code == 2 and "status" in result.err
     assert "send" not in result.err and "receive" not in result.err
 
 

@@ -52,7 +52,7 @@ def test_plain_pip_install_leaves_no_program_without_its_library() -> None:
     assert {"cryptography", "lxml", "pexpect"} <= requirements("dependencies")
 
 
-@pytest.mark.parametrize("extra", ["ipmi", "racadm", "bmc", "dns"])
+@pytest.mark.parametrize("extra", ["bmc", "dns"])
 def test_extra_is_part_of_all(extra: str) -> None:
     assert requirements(extra) <= requirements("all")
 

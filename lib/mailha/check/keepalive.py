@@ -39,8 +39,9 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     for node, facts in situation.facts.items():
         if postfix.unmanaged_units(facts.neighbours or {}):
             senders[node] = facts.keepalive
-    # A Postfix on the active node alone has another finding.
-    if len(senders) < 2 or not mail_servers(situation.cib):
+    # A Postfix on the active node alone has another finding. Buddies are often not compared.
+    is_on_one_node_only = len(senders) == 1 and len(situation.facts) > 1
+    if is_on_one_node_only or not mail_servers(situation.cib):
         return
     for node, seconds in senders.items():
         if seconds > LONGEST_IDLE_TIME:
