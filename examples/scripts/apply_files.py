@@ -83,7 +83,7 @@ def main() -> None:
     # They also run without a change, because an earlier run may have ended before them.
     for command in commands:
         common.run(*command)
-    print(f"{len(changed)} of {len(files)} files were changed.")
+    print(f"{len(changed)} of {len(files)} files were changed; any others were up to date.")
 
 
 if __name__ == "__main__":

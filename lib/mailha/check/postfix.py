@@ -118,7 +118,9 @@ def find_outside(cib: Cib, companions: Mapping[str, Mapping[str, CompanionFacts]
             yield Finding(catalog.POSTFIX_QUEUE_STAYS, NOTE,
                           f"Postfix on {active} does not move with the mail",
                           "Messages that it has accepted but not yet delivered stay on a dead node "
-                          "until the node is repaired.", remedy, active)
+                          "until the node is repaired.",
+                          "nothing if each node is meant to have its own Postfix, as in Kopano's "
+                          f"example; otherwise {remedy}", active)
         else:
             yield Finding(catalog.POSTFIX_MISSING, WARNING,
                           f"Postfix on {active} does not move with the mail",
