@@ -264,6 +264,7 @@ def test_mail_flows_after_a_power_cut_of_the_database_under_a_backlog(site):
     """Kopano's own sessions wait for the frozen database on the other node."""
     lab, node = site.lab, site.active
     other = site.other(node)
+    sh(lab, node, f"crm_resource -r kopano --ban -N {other}")
     sh(lab, node, f"crm_resource -r mysql --move -N {other}")
     sh(lab, node, "crm_resource --wait")
     assert (site.active, site.place_of(DATABASE)) == (node, other)
@@ -274,8 +275,9 @@ def test_mail_flows_after_a_power_cut_of_the_database_under_a_backlog(site):
     backlog.await_idle_sessions()
     lab.poweroff(other)
     site.survivor_runs(node)
-    sh(lab, node, "crm_resource -r mysql --clear; crm_resource --wait")
+    sh(lab, node, "crm_resource --wait")
     backlog.deliver_new_message("database", lambda: kopano.in_database(lab, node))
+    sh(lab, node, "crm_resource -r mysql --clear; crm_resource -r kopano --clear")
     lab.poweron(other)
     site.all_run(node)
     wait_for("an empty queue", lambda: not sh(lab, node, "postqueue -f; postqueue -j"))
