@@ -100,6 +100,7 @@ class TestExample:
         wait_for_reason(lab, last, "elasticsearch and 1 more")
         example.flows()
         assert "running without elasticsearch" in words(task(lab, last, "status"))
+        assert f"{SERVICES} came back only in part" in words(task(lab, last, "why"))
         postfix = invocation(lab, last, "postfix@-")
 
         sh(lab, first, "crm_standby -D")

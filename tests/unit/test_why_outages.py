@@ -10,7 +10,7 @@ from why_records import BEGIN, CLONE, MAIL, PROMOTABLE, cib, operation, series
 
 from mailha.why import incident_text
 from mailha.why.outages import (UNRECORDED, ResourceEvent, degraded_since, down_resources,
-                                find_outages)
+                                find_outages, partial_start)
 
 STARTED = operation("start", 0)
 
@@ -34,6 +34,17 @@ def test_degraded_time_counts_only_if_it_lasts_until_failure(between, since):
     inputs = series(*(cib(at, at, STARTED + monitor(at, code))
                       for at, code in ((100, 190), (200, between), (400, 1))))
     assert degraded_since(inputs, "mail", "alice", BEGIN + 400) == since
+
+
+@pytest.mark.parametrize("at, text, is_named", [
+    (112, "running without nginx", True), (900, "running without nginx", False),
+    (112, "the peer is unreachable", False)])
+def test_start_without_a_service_is_named(at, text, is_named):
+    degraded = operation("monitor", at, 190, interval=10000, more=f'exit-reason="{text}"')
+    moved = STARTED + operation("stop", 100), operation("start", 110) + degraded
+    inputs = series(cib(50, 1, STARTED), cib(at + 1, 2, *moved))
+    [outage] = find_outages(inputs)
+    assert partial_start(inputs, outage) == (text if is_named else "")
 
 
 def test_lost_promoted_instance_is_an_outage():

@@ -84,6 +84,7 @@ class IncidentReport:
                           "was_on": outage.was_on, "is_on": outage.is_on, "role": outage.role}
                          for outage in incident.outages],
                 "degraded": [period._asdict() for period in incident.degraded],
+                "partial": incident.partial,
                 "slowest": slowest._asdict() if slowest else None,
                 "left": [item._asdict() for item in to_do],
                 "inputs": [pe_input.name for pe_input in incident.inputs]}

@@ -331,6 +331,9 @@ def remarks(incident: Incident, losses: LossAnalyzer) -> list[str]:
     sentences += [f"{resource} had been degraded on {node} since {time_of_day(since)}, for "
                   f"{max(1, incident.began - since)} s before the outage. Users may have been "
                   "affected during that time." for resource, node, since in incident.degraded]
+    for resource, reason in incident.partial.items():
+        sentences.append(f'{resource} came back only in part, so users may have waited longer: '
+                         f'"{reason}".')
     for outage in incident.outages:
         mover = incident.pe_input.resources.get(outage.resource)
         if mover and mover.type == "address-command" and outage.is_on:

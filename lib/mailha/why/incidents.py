@@ -23,8 +23,8 @@ from mailha.why.inputs import SHUTDOWN, SchedulerInput, leaving_nodes, staying_n
 from mailha.why.logs import Logs
 from mailha.why.node_losses import STILL_RUNNING, Explanation, LossAnalyzer
 from mailha.why.outages import (DOWN, PROMOTED, UNRECORDED, UP, Outage, ResourceEvent,
-                                TimedAction, degraded_since, find_outages, role_of, services,
-                                timed_actions)
+                                TimedAction, degraded_since, find_outages, partial_start, role_of,
+                                services, timed_actions)
 
 UNKNOWN: Key = ("unknown",)
 """The key of a cause whose input is missing."""
@@ -69,6 +69,7 @@ class Incident:
     consequences: the later changes, such as the return of a node.
     actions: the actions that the cluster took.
     inputs: all inputs that belong to the incident.
+    partial: the resources that came back without some services, each with its monitor's reason.
     timed: the recorded actions on the resources of `actions` and `outages`, at any time.
     fencing_ordered: for each node, the time of the first input that plans its fencing.
     maintenance_ended: the time when maintenance mode ended, if that was shortly before.
@@ -84,6 +85,7 @@ class Incident:
     fencing: list[Fencing] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
     degraded: list[DegradedPeriod] = field(default_factory=list)
+    partial: dict[str, str] = field(default_factory=dict)
     timed: list[TimedAction] = field(default_factory=list)
     fencing_ordered: dict[str, int] = field(default_factory=dict)
     maintenance_ended: int = 0
@@ -364,6 +366,8 @@ def _assign_outages(incidents: Sequence[Incident], episode: Episode, fencings: S
             since = degraded_since(series, outage.resource, outage.was_on, outage.began)
             if since:
                 owner.degraded.append(DegradedPeriod(outage.resource, outage.was_on, since))
+            if reason := partial_start(series, outage):
+                owner.partial[outage.resource] = reason
         elif begin <= outage.began < end:
             if not unexplained or outage.began > unexplained[-1].outages[-1].began + STOP_WINDOW:
                 unexplained.append(Incident([Cause(CibChange(UNKNOWN, None, None), outage.began,

@@ -7,7 +7,7 @@ from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 from xml.etree.ElementTree import Element
 
 from mailha.cluster.cib import Resource
-from mailha.cluster.pacemaker import DEGRADED
+from mailha.cluster.pacemaker import DEGRADED, PARTIAL
 from mailha.cluster.status import JOINING, ONLINE, has_failed, histories, membership, number
 from mailha.why.fencings import Fencing
 from mailha.why.inputs import SchedulerInput
@@ -45,6 +45,9 @@ class ResourceEvent(NamedTuple):
     when: float
     state: str
     node: str
+
+FIRST_MONITOR_WITHIN = 60
+"""The most seconds between the end of a start and the result of the first monitor."""
 
 
 class Outage(NamedTuple):
@@ -145,6 +148,23 @@ def running_resources(now: SchedulerInput) -> set[str]:
 def services(pe_input: SchedulerInput) -> set[str]:
     """Return the names of all resources except the fence devices."""
     return {name for name, resource in pe_input.resources.items() if resource.standard != "stonith"}
+
+
+def partial_start(series: Sequence[SchedulerInput], outage: Outage) -> str:
+    """Return the monitor's reason if a resource has come back without some services, or ""."""
+    if outage.ended is None:
+        return ""
+    operations: list[Element] = []
+    for pe_input in series:
+        if outage.is_on in pe_input.states:
+            by_resource = dict(_histories(pe_input.states[outage.is_on]))
+            operations += by_resource.get(outage.resource, ())
+    for operation in operations:
+        reason = operation.get("exit-reason", "")
+        delay = number(operation, "last-rc-change") - outage.ended
+        if reason.startswith(PARTIAL) and abs(delay) <= FIRST_MONITOR_WITHIN:
+            return reason
+    return ""
 
 
 def degraded_since(series: Sequence[SchedulerInput], resource: str, node: str, until: int) -> int:
