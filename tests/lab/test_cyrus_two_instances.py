@@ -8,6 +8,7 @@ acknowledged message is verified at the address to which it was delivered.
 from __future__ import annotations
 
 import os
+import re
 import socket
 import sys
 from pathlib import Path
@@ -18,7 +19,7 @@ import pytest
 from failover.cluster import Cluster
 from failover.faults import switchover, node_failure
 from failover.mail import MailSender
-from failover.product import Move
+from failover.product import EXAMPLES, Move
 from failover.products.buddies import LMTP_PORT, SERVERS, Server, product
 from twonode.lab import LabError
 
@@ -209,8 +210,10 @@ def test_leftovers_of_crash_do_not_block_start(buddies: Buddies) -> None:
 def test_relay_on_the_buddy_delivers_after_a_power_cut_under_a_backlog(shared: Buddies) -> None:
     """The frozen server lets each LMTP session of its buddy's Postfix wait for a reply."""
     lab = shared.cluster.lab
+    page = (EXAMPLES.parent / "docs/cyrus-buddies.md").read_text()
+    [short_backoff] = re.findall(r"(?s)postconf minimal_backoff_time.*?postfix reload", page)
     for node in (ONE.home, TWO.home):
-        sh(lab, node, RELAY)
+        sh(lab, node, f"{RELAY}{short_backoff}")
     backlog = Backlog(lab, TWO.home, f"{ONE.users[0]}@server1.example.com", LMTP_PORT)
     backlog.follow_remedy_of_check()
     backlog.begin_delivery()
