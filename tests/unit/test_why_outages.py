@@ -47,6 +47,14 @@ def test_start_without_a_service_is_named(at, text, is_named):
     assert partial_start(inputs, outage) == (text if is_named else "")
 
 
+def test_monitor_that_ends_in_the_second_of_the_stop_does_not_end_the_outage():
+    slow = operation("monitor", 98, interval=10000, more='call-id="5"').replace(
+        'exec-time="0"', 'exec-time="2500"')
+    stopped = operation("stop", 100, more='call-id="6"')
+    inputs = [cib(100, 1, STARTED + slow), cib(150, 2, stopped, operation("start", 140))]
+    assert spans(inputs) == [(100, 140, "started")]
+
+
 def test_lost_promoted_instance_is_an_outage():
     promoted = operation("promote", 1)
     assert spans([

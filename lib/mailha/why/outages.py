@@ -199,6 +199,7 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
     events: dict[str, set[ResourceEvent]] = {}
     losses = [(fencing.when, fencing.target, services(series[-1])) for fencing in fencings]
     lost: set[str] = set()
+    stops = _stop_calls(series)
     for before, pe_input in zip([None, *series], series):
         names = services(pe_input)      # the last stop of a deleted resource is not recorded
         if before and pe_input.restarted:
@@ -209,8 +210,11 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
             for name, history in _histories(state):
                 if name in names:
                     role = role_of(pe_input.resources[name])
-                    events.setdefault(name, set(logged.get(name, ()))).update(
-                        filter(None, (_event(operation, node, role) for operation in history)))
+                    of_resource = events.setdefault(name, set(logged.get(name, ())))
+                    for operation in history:
+                        if event := _event(operation, node, role):
+                            stop = stops.get((name, node, int(event.when)), 0)
+                            of_resource.add(_before_stop(event, number(operation, "call-id"), stop))
             if membership(state) in (ONLINE, JOINING):
                 lost.discard(node)
             elif node not in lost:
@@ -227,6 +231,24 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
                                              for event in resource_events if event.when <= when)):
                 resource_events.add(ResourceEvent(when, DOWN, node))
     return {name: sorted(resource_events) for name, resource_events in events.items()}
+
+
+def _stop_calls(series: Sequence[SchedulerInput]) -> dict[tuple[str, str, int], int]:
+    """Return the call-id of each stop, by its resource, its node and the second of its begin."""
+    stops = {}
+    for pe_input in series:
+        for name, node, operation in _operations(pe_input):
+            if operation.get("operation") == "stop" and operation.get("op-status") != "-1":
+                began = number(operation, "last-rc-change")
+                stops[name, node, began] = number(operation, "call-id")
+    return stops
+
+
+def _before_stop(event: ResourceEvent, call: int, call_of_stop: int) -> ResourceEvent:
+    """Sort a success before the stop that followed it. A stop is dated to the whole second."""
+    if event.state == UP and call < call_of_stop:
+        return event._replace(when=int(event.when) - 0.5)
+    return event
 
 
 def _restarts(series: Sequence[SchedulerInput]) -> Iterator[tuple[str, ResourceEvent]]:
