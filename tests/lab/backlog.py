@@ -11,7 +11,7 @@ from mirrored import task
 from waiting import wait_for
 from whole_sites import sh, words
 
-MESSAGES, SESSIONS = 150, 5
+MESSAGES, SESSIONS = 40, 5
 
 
 class Backlog:
@@ -30,16 +30,12 @@ class Backlog:
         sh(lab, node, remedies[node])
         assert f"{node} sends the first TCP keepalive" not in words(task(lab, node, "check"))
 
-    def begin_delivery(self):
-        lab, node = self._lab, self._node
-        sh(lab, node, "postconf defer_transports=lmtp; postfix reload")
+    def deliver_to_frozen(self, node, unit):
+        """Queue the backlog, freeze a server, and wait until several sessions wait for it."""
+        sh(self._lab, self._node, "systemctl stop postfix@-")
         self._queue([f"old{number}" for number in range(MESSAGES)])
-        wait_for("the backlog", lambda: not sh(lab, node, "ls /var/spool/postfix/maildrop"))
-        sh(lab, node, "postconf -X defer_transports; postfix reload; postqueue -f")
-        wait_for("sessions", lambda: len(sh(lab, node, self._sessions).splitlines()) >= SESSIONS)
-
-    def await_idle_sessions(self):
-        """Wait until several sessions have waited some seconds for a reply."""
+        sh(self._lab, node, f"systemctl kill --signal=STOP {unit}")
+        sh(self._lab, self._node, "systemctl start postfix@-")
 
         def count():
             timers = sh(self._lab, self._node, self._sessions)

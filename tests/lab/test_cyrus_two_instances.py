@@ -216,9 +216,7 @@ def test_relay_on_the_buddy_delivers_after_a_power_cut_under_a_backlog(shared: B
         sh(lab, node, f"{RELAY}{short_backoff}")
     backlog = Backlog(lab, TWO.home, f"{ONE.users[0]}@server1.example.com", LMTP_PORT)
     backlog.follow_remedy_of_check()
-    backlog.begin_delivery()
-    sh(lab, ONE.home, f"systemctl kill --signal=STOP {ONE.unit}")
-    backlog.await_idle_sessions()
+    backlog.deliver_to_frozen(ONE.home, ONE.unit)
     lab.poweroff(ONE.home)
     shared.wait_until("the failover", lambda: shared.cluster.survivor_runs(TWO.home))
     headers = f"grep -rih ^Message-ID: {ONE.root}/data/partition1 --include='*.'"
