@@ -219,5 +219,5 @@ def test_relay_on_the_buddy_delivers_after_a_power_cut_under_a_backlog(shared: B
     backlog.deliver_to_frozen(ONE.home, ONE.unit)
     lab.poweroff(ONE.home)
     shared.wait_until("the failover", lambda: shared.cluster.survivor_runs(TWO.home))
-    headers = f"grep -rih ^Message-ID: {ONE.root}/data/partition1 --include='*.'"
+    headers = f"grep -rih ^Message-ID: {ONE.root}/data/partition1 --include='*.' || true"
     backlog.deliver_new_message("new", lambda: sh(lab, TWO.home, headers))
