@@ -248,7 +248,7 @@ def test_unit_file_that_both_nodes_have_lost_puts_the_takeover_in_doubt(pair, is
 
 
 def test_deleted_log_directory_stops_a_switchover_only_if_the_standby_lacks_it_too(pair):
-    rotated, temporary = "/var/log/mail.log.1 (deleted)", "/tmp/work/x.log (deleted)"
+    rotated, temporary = "/var/log/mail.log.1 (deleted)", "/tmp/job/x.log (deleted)"
     pair.bob.put("/var/log/")
     pair.bob.start("postfix", writes=["/var/log/filter/main.log (deleted)", rotated, temporary])
     assert_in_doubt(pair.findings())

@@ -20,7 +20,7 @@ from mailha.check.own_disks import OwnDisks
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
-from mailha.node import documents, open_files
+from mailha.node import documents, mounts, open_files
 from mailha.node.machine import Machine
 from mailha.node.open_files import OpenFile
 from mailha.node.processes import Process
@@ -57,8 +57,6 @@ _is_disposable = matcher(
     """.split()
 )
 """Matches logs, temporary files and caches, which each node has for itself."""
-
-_is_log = matcher(["/var/log/*"])
 
 _NO_DIRECTORY = ("/", "/dev")
 """The kernel names anonymous memory as if it were a deleted file there."""
@@ -199,7 +197,7 @@ def _update(machine: Machine, own: OwnDisks, patterns: list[str], observation: O
 
 def _has_lost_its_directory(machine: Machine, own: OwnDisks, file: OpenFile) -> bool:
     """Return True for an open log that the next start could not create again."""
-    if not (file.is_deleted and file.is_written and _is_log(file.path)):
+    if not (file.is_deleted and file.is_written and mounts.is_below(file.path, "/var/log")):
         return False
     directory = os.path.dirname(file.path)
     return own.is_on_disk(directory) and not os.path.lexists(machine.root + directory)

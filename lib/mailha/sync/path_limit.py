@@ -13,7 +13,7 @@ from mailha.node.machine import Machine
 from mailha.sync.selection import Selection
 
 MAX_PATHS = 200_000
-"""Both nodes read each file twice a minute, and need about 2 KiB of memory for it."""
+"""Both nodes read each file twice a minute, and keep its entry in memory."""
 
 
 class TooManyPaths(errors.Failed):

@@ -154,16 +154,14 @@ def partial_start(series: Sequence[SchedulerInput], outage: Outage) -> str:
     """Return the monitor's reason if a resource has come back without some services, or ""."""
     if outage.ended is None:
         return ""
-    operations: list[Element] = []
     for pe_input in series:
-        if outage.is_on in pe_input.states:
-            by_resource = dict(_histories(pe_input.states[outage.is_on]))
-            operations += by_resource.get(outage.resource, ())
-    for operation in operations:
-        reason = operation.get("exit-reason", "")
-        delay = number(operation, "last-rc-change") - outage.ended
-        if reason.startswith(PARTIAL) and abs(delay) <= FIRST_MONITOR_WITHIN:
-            return reason
+        for name, node, operation in _operations(pe_input):
+            if name != outage.resource or node != outage.is_on:
+                continue
+            reason = operation.get("exit-reason", "")
+            delay = number(operation, "last-rc-change") - outage.ended
+            if reason.startswith(PARTIAL) and abs(delay) <= FIRST_MONITOR_WITHIN:
+                return reason
     return ""
 
 
