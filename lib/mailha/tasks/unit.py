@@ -246,7 +246,7 @@ def run_steps(
     try:
         _announce(machine, "".join(record.arguments[:1]))
         with _any_end_as_error() if recover else contextlib.nullcontext():
-            with activity.passed_to(lambda text: write_note(machine, NOTE, text)):
+            with activity.passed_to(lambda text: _write_note(machine, text)):
                 runner.run(steps(), say)
         record.is_done = True
     except HandedOver as error:
@@ -260,10 +260,9 @@ def run_steps(
     documents.write(machine, RECORD, record)
 
 
-def write_note(machine: Machine, path: str, text: str) -> None:
-    """Write a unit's activity to a file, for the command that waits for that unit."""
+def _write_note(machine: Machine, text: str) -> None:
     with contextlib.suppress(errors.Failed):  # a full /run must not end the task
-        machine.files.write_atomic(path, os.fsencode(text), 0o600)
+        machine.files.write_atomic(NOTE, os.fsencode(text), 0o600)
 
 
 @contextlib.contextmanager

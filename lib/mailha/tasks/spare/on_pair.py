@@ -19,7 +19,7 @@ from mailha.site.records.spare import DEFAULT_INTERVAL, SpareContact, SpareSetti
 from mailha.status import spares
 from mailha.status.gather import View
 from mailha.steps import progress, units
-from mailha.tasks import joining, roles, task, unit
+from mailha.tasks import joining, roles, task
 from mailha.tasks.spare import plan, receiving, sending
 from mailha.tasks.spare.plan import Target
 
@@ -54,7 +54,7 @@ def send(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     view = _active_view(machine)
     link = sending.SpareLink(machine, view, _require_spare(view))
     terminal.is_logged = False  # the journal has the unit's output
-    with activity.passed_to(lambda text: unit.write_note(machine, sending.NOTE, text)):
+    with activity.passed_to(lambda text: sending.write_note(machine, text)):
         with activity.doing("sending a copy"):  # its end withdraws the note
             sending.send(machine, view, link, terminal.line)
 

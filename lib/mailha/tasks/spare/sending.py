@@ -154,6 +154,12 @@ def start(machine: Machine) -> None:
     receiving.start_unit(machine, UNIT, "--in-unit")
 
 
+def write_note(machine: Machine, text: str) -> None:
+    """Replace the text of NOTE."""
+    with contextlib.suppress(errors.Failed):  # a full /run must not end the copy
+        machine.files.write_atomic(NOTE, text.encode(), 0o600)
+
+
 def send(machine: Machine, view: View, link: SpareLink, say: Reporter) -> None:
     """Send one copy, and record the result. Raises errors.Failed.
 
