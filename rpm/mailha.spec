@@ -12,7 +12,7 @@
 %undefine __brp_mangle_shebangs
 
 Name:           mailha
-Version:        1.5.0
+Version:        2.0.0
 Release:        1%{?dist}
 Summary:        Setup and daily tasks of highly available mail servers
 License:        GPL-2.0-or-later
@@ -230,6 +230,9 @@ fi
 %{_mandir}/man8/pacemaker-why.8*
 
 %changelog
+* Sun Jan 10 2027 mailha maintainers <maintainers@mailha.invalid> - 2.0.0-1
+- See CHANGELOG.md.
+
 * Tue Jan 05 2027 mailha maintainers <maintainers@mailha.invalid> - 1.5.0-1
 - See CHANGELOG.md.
 

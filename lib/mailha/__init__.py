@@ -51,7 +51,7 @@ The timeouts on which users rely are marked: grep -rn Guarantee: lib
 import importlib
 import os
 
-__version__ = "1.5.0"
+__version__ = "2.0.0"
 
 # Minutes can pass between the upgrades of two packages, and a monitor must not load modules of two
 # releases meanwhile. So the package scripts keep the previous library in use until the last one.

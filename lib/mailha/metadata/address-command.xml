@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="address-command" version="1.5.0">
+<resource-agent name="address-command" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">For an address that only the provider can move. An IPaddr2 resource puts the address on the
 interface. Colocate this resource with it and order it after it, outside the group, and set

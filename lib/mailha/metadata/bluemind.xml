@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="bluemind" version="1.5.0">
+<resource-agent name="bluemind" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the services of BlueMind 3.x, 4.x and 5.x (bm-core, Cyrus or the core's own IMAP, Postfix,
 PostgreSQL, Elasticsearch, nginx and all others) as one resource. Put it last in a group, after

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="clients" version="1.5.0">
+<resource-agent name="clients" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">A mail server needs two of these resources, both outside its group and with critical=false.
 'mailha setup' creates them.

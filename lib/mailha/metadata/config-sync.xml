@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="config-sync" version="1.5.0">
+<resource-agent name="config-sync" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">After a failover the mail server needs its configuration on the other node, so every change must
 arrive there before the active node fails. This resource replicates each change using rsync over

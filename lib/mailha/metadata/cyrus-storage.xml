@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="cyrus-storage" version="1.5.0">
+<resource-agent name="cyrus-storage" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Cyrus loses mail on a network file system, and if its disk is not mounted, it runs as an empty mail
 server. Cyrus itself starts in both cases. This resource prevents that: put it in the group after

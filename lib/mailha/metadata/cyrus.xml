@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="cyrus" version="1.5.0">
+<resource-agent name="cyrus" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Without parameters, this agent runs the distribution's Cyrus IMAP. Unlike systemd, it also detects
 when Cyrus hangs or when one of its services is missing. Put it in a group after

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="dovecot" version="1.5.0">
+<resource-agent name="dovecot" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the distribution's Dovecot 2.3 or 2.4. It needs no parameters: it reads the mail location, the
 listen addresses and the users from doveconf and from the user database. Put it last in a group,

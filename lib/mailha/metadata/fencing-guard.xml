@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="fencing-guard" version="1.5.0">
+<resource-agent name="fencing-guard" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">If two nodes run the same mail server on the same disk, they destroy the data (split brain). Fencing
 (STONITH) prevents this: before a node takes over, it powers off the other node. This resource keeps

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="kopano" version="1.5.0">
+<resource-agent name="kopano" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the services of Kopano Core 8.x to 11.x (server, spooler, dagent, monitor, gateway, ical and
 others) as one resource. Put it last in a group, after ocf:mailha:fencing-guard, the Filesystem

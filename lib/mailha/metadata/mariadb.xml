@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="mariadb" version="1.5.0">
+<resource-agent name="mariadb" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the systemd unit of a MariaDB or MySQL server. Use it in place of systemd:mariadb, which does
 not notice a server that hangs.

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="postfix" version="1.5.0">
+<resource-agent name="postfix" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the distribution's Postfix in front of Cyrus, Kopano or another mail server. Its queue is on
 the mail disk, so after a failover the other node delivers the messages that were accepted but not

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="site-mounts" version="1.5.0">
+<resource-agent name="site-mounts" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Mounts every directory that moves with the mail from the mail disk to its usual place, as a bind
 mount. Put it in the group after the disk's Filesystem resource. 'mailha setup' does that,

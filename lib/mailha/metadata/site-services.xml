@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="site-services" version="1.5.0">
+<resource-agent name="site-services" version="2.0.0">
 <version>1.1</version>
 <longdesc lang="en">Runs systemd units that move with the mail and have no dedicated agent: databases, directory
 servers, filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
