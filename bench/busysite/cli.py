@@ -23,7 +23,8 @@ def run(options: argparse.Namespace) -> int:
     """Print the figures; return the exit code."""
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    with cli.both_pairs(load.SITE, options.token) as pairs:
+    pairs = cli.both_pairs(load.SITE, options.token)
+    with cli.running(pairs, options.runs):
         command.say("measuring the deliveries")
         for pair in pairs:
             deliveries.create_mailboxes(pair)

@@ -16,6 +16,7 @@ from failovertime.sites import SUITE, Site
 from mailserver import pairs
 from mailserver.pairs import ADDRESS, SETUP, sh
 from mailserver.sites import INSTALL
+from twonode import package
 from twonode.lab import Lab, LabError
 from twonode.plan import BMC_USER
 
@@ -146,6 +147,27 @@ class BySetup(Pair):
         """Call `mailha switchover`, which refuses until config-sync has seen a new standby."""
         wait_for("the switchover succeeds", lambda: self.query(
             active, "mailha switchover --yes >&2 </dev/null && echo done"), TIMEOUT)
+
+
+class ByEarlierSetup(BySetup):
+    """The same with the packages of an earlier commit. Raises package.PackageFailed."""
+
+    def __init__(self, name: str, site: Site, token: int, commit: str) -> None:
+        super().__init__(name, site, token)
+        self.title = self.title_of(commit)
+        self._package = package.ensure(SUITE, commit=commit)
+
+    @staticmethod
+    def title_of(commit: str) -> str:
+        """Return the title of a commit's pair."""
+        return f"setup of {commit}"
+
+    def _install(self, answers: list[str]) -> None:
+        # A sender does not run mailha, and its dpkg is busy with Postfix.
+        for machine in (*NODES, WITNESS) if self.site.has_watchdog else NODES:
+            sh(self.lab, machine, "until systemctl start basic.target; do sleep 1; done")
+            self.lab.install(machine, self._package)
+        super()._install(answers)
 
 
 class ByHand(Pair):

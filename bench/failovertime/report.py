@@ -7,8 +7,9 @@ import math
 import statistics
 from typing import Iterable, Mapping, Sequence
 
-from failovertime.clients import FIGURES, IMAP, SMTP
-from failovertime.pairs import ByHand, BySetup
+from failovertime import ranges
+from failovertime.clients import FIGURES, IMAP, PAUSE, SMTP
+from failovertime.pairs import ByEarlierSetup, ByHand, BySetup
 from failovertime.rounds import PHASES, Run
 from failovertime.sites import SWITCHOVER, Site
 from sidebyside.table import render
@@ -17,13 +18,12 @@ Results = Mapping[tuple[str, str], Sequence[Run]]
 
 
 def table(results: Results) -> str:
-    """Return the medians of each figure and phase, and the totals of what was lost or refused."""
+    """Return each figure's median and range, each phase's median, and the totals of the runs."""
     totals = ("lost", "refused SMTP", "refused IMAP")
-    return render(("fault", "pair", *FIGURES, *PHASES, *totals, "SMTP, each run"), [
-        (fault, pair, *(_median(run.figures[name] for run in runs) for name in FIGURES),
+    return render(("fault", "pair", *FIGURES, *PHASES, *totals), [
+        (fault, pair, *(ranges.median_and_range(_seconds(runs, name)) for name in FIGURES),
          *(_median(run.phases[name] for run in runs if name in run.phases) for name in PHASES),
-         str(sum(run.lost for run in runs)), str(_refused(runs, SMTP)), str(_refused(runs, IMAP)),
-         " ".join(_median([run.figures[SMTP]]) for run in runs))
+         str(sum(run.lost for run in runs)), str(_refused(runs, SMTP)), str(_refused(runs, IMAP)))
         for (fault, pair), runs in results.items()], texts=2)
 
 
@@ -52,9 +52,30 @@ def verdicts(site: Site, results: Results) -> dict[str, bool]:
     return met
 
 
+def verdicts_against(site: Site, results: Results, commit: str) -> dict[str, bool]:
+    """Return a line for each fault and figure, and whether it is no slower than with a commit."""
+    met = {}
+    for fault in site.faults:
+        for figure in FIGURES:
+            ours = _seconds(results[fault, BySetup.title], figure)
+            theirs = _seconds(results[fault, ByEarlierSetup.title_of(commit)], figure)
+            line = f"{fault}, {figure}: {_median(ours)} s, with {commit} {_median(theirs)} s"
+            if math.inf in ours:
+                met[f"{line}; the mail did not come back in one run"] = False
+                continue
+            lost, allowed, total = ranges.compare(ours, theirs, PAUSE * site.slowness)
+            line += f"; slower in {lost} of {total} comparisons of runs, target at most {allowed}"
+            met[line] = lost <= allowed
+    return met
+
+
 def verdict_lines(met: Mapping[str, bool]) -> str:
     """Return a line for each target that says whether it is met."""
     return "\n".join(f"{'met   ' if is_met else 'MISSED'} {line}" for line, is_met in met.items())
+
+
+def _seconds(runs: Sequence[Run], figure: str) -> list[float]:
+    return [run.figures[figure] for run in runs]
 
 
 def _refused(runs: Sequence[Run], protocol: str) -> int:
@@ -65,5 +86,4 @@ def _median(values: Iterable[float]) -> str:
     listed = list(values)
     if not listed:
         return ""
-    median = statistics.median(listed)
-    return "never" if math.isinf(median) else f"{median:.1f}"
+    return ranges.show(statistics.median(listed))

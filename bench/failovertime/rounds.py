@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Measure one fault in one pair, and all faults of a site in both pairs in turn."""
+"""Measure one fault in one pair, and all faults of a site in each pair in turn."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Run:
     """One fault. figures, phases: seconds by name. lost: acknowledged messages.
 
     begin: the last accepted message before the outage. A switchover's checks come before it.
-    refused: connections by protocol.
+    refused: connections by protocol. sent: the messages of the real Postfix.
     """
 
     figures: dict[str, float]
@@ -69,11 +69,16 @@ class Run:
     returns: Returns = field(default_factory=Returns)
     begin: float = math.nan
     refused: Mapping[str, int] = field(default_factory=dict)
+    sent: Sequence[sender.Message] = ()
 
 
 def measure(pairs: Sequence[Pair], runs: int, load: Load = _no_load
             ) -> dict[tuple[str, str], list[Run]]:
-    """Return the runs by fault and title of the pair. The other pair is idle during each."""
+    """Return the runs by fault and title of the pair.
+
+    The other pairs are idle during each run, also while a Dovecot waits two minutes for a lock.
+    That pair still accepts mail, and then delivers it all at once, which would slow another run.
+    """
     results: dict[tuple[str, str], list[Run]] = {}
     for fault in pairs[0].site.faults:
         for number in range(runs):
@@ -83,22 +88,22 @@ def measure(pairs: Sequence[Pair], runs: int, load: Load = _no_load
                     continue        # this pair did not fail over, and will not next time
                 for idle in pairs:
                     idle.wait_until_idle()
-                earlier.append(measure_fault(pair, fault, load))
+                earlier.append(measure_fault(pair, fault, number, load))
                 command.say(f"{fault}, {pair.title}: " + (", ".join(
                     f"{name} {seconds:.1f} s" for name, seconds in earlier[-1].figures.items())
                     if earlier[-1].phases else "no failover"))
     return results
 
 
-def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
-    """Measure one fault. The node that fails is the DC, which is the slower case."""
+def measure_fault(pair: Pair, fault: str, number: int, load: Load = _no_load) -> Run:
+    """Measure run `number` of a fault. The node that fails is the DC, which is the slower case."""
     lab, active = pair.lab, pair.wait_until_idle()
     if fault != SWITCHOVER and pair.coordinator() != active:
         pair.switch_over(active)
         active = pair.wait_until_idle()
     clients = Clients(lab, pair.site.account, pair.site.slowness)
     with load(pair, fault) as returns, clients.running():
-        with sender.sending(pair, fault):
+        with sender.sending(pair, fault, number):
             wait_for("messages are delivered", lambda: len(clients.seen) > 5, TIMEOUT)
             begin = time.time()
             if fault == SWITCHOVER:
@@ -111,19 +116,19 @@ def measure_fault(pair: Pair, fault: str, load: Load = _no_load) -> Run:
                 time.sleep(0.5)
         while not clients.delivered_since(later) and time.time() < deadline:
             time.sleep(0.5)
-    sender.wait_for_first_attempts(pair, fault)
+    sent = sender.finish(pair, fault, number)
     happenings = record.since(lab, NODES, begin, other(active))
     if fault == PULLED_PLUG:
         lab.plug_in(active)
         lab.poweron(active)
     if not clients.delivered_since(later):
         return Run(dict.fromkeys(FIGURES, math.inf), {}, _lost(pair, clients), [], returns,
-                   refused=clients.refused)
+                   refused=clients.refused, sent=sent)
     gap = clients.smtp_gap()
     durations = phases(happenings, pair.disk, gap)
     return Run(clients.figures(), durations, _lost(pair, clients),
                [f"{happening.when - gap.begin:6.2f} {happening.text}" for happening in happenings],
-               returns, gap.begin, clients.refused)
+               returns, gap.begin, clients.refused, sent)
 
 
 def phases(happenings: Sequence[Happening], disk: str, gap: Gap) -> dict[str, float]:

@@ -43,7 +43,7 @@ class Site:
     units: that pair starts these, in this order.
     targets: (fault, figure) -> the largest allowed ratio of mailha's time to that pair's time.
         It guards what docs/benchmarks.md shows, with a margin for the host's varying speed.
-    has_sender: a real Postfix sends during the faults. Its retries take up to ten minutes.
+    has_sender: a real Postfix sends during the faults.
     mebibytes: the size of the mail disk.
     slowness: the clients' pauses and time limits are this many times as long.
     """

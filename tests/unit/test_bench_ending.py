@@ -32,7 +32,8 @@ pairs.BySetup.build = pairs.ByHand.build = {build}
 users._begin_idle = hang
 
 def run(options):
-    with cli.both_pairs(load.SITE, 3) as both, users.waiting(both[0], "switchover"):
+    both = cli.both_pairs(load.SITE, 3)
+    with cli.running(both, 1), users.waiting(both[0], "switchover"):
         return 0
 
 sys.exit(cli.perform(argparse.ArgumentParser(), run))
