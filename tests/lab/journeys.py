@@ -4,6 +4,11 @@
 A journey is a file test_journey_NAME.py. It makes one pair with `mailha setup`, and runs task after
 task on it while messages arrive. Each test is a stage, and builds on the stages before it. The last
 stage reads back every acknowledged message. After each stage, conftest.py fills the ledger.
+
+To test a new task, add a stage, because a new pair costs minutes. `tests/run all` has the journeys
+cyrus and dovecot, without the stages that are marked `release` or `weekly`. So no other stage may
+depend on those. A single step needs no cluster: the fixture `machines` in tests/contract applies it
+on two sandboxes.
 """
 
 from __future__ import annotations

@@ -3,6 +3,13 @@
 
 Nothing here imports mailha, or knows what it checks.
 
+A site serves "everything" if it provides a delivery, a login, an old message, and each service and
+port of the undamaged site. To judge "serves less", a round boots one node of a snapshot without the
+cluster. Each verdict is appended to the file that --results names.
+
+The mode cuts no power, and does not damage the operating system's own files. A full directory of a
+local disk is a small tmpfs.
+
 ========  =========================================================================================
 sites     the pairs: three examples, and those of `mailha setup`
 on_node   a program for the nodes, which looks at them, and does and undoes the damage

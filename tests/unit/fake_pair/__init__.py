@@ -25,6 +25,10 @@ and registers its stand-ins with the decorators of fake_pair.registry:
         return "0123"
 
 This tests the logic of a task. Only the lab shows that the real programs behave like these.
+
+The stand-ins for DRBD and for a SAN replay output that was recorded from DRBD 8.4 and from iSCSI
+with multipath. DRBD 9 is not recorded, because Debian has no such module. test_kernels_states.py
+and test_kernels_san_states.py in tests/lab record each state again, and compare.
 """
 
 import importlib
