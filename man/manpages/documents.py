@@ -28,14 +28,12 @@ Further runbooks are for [DRBD](runbooks-drbd.md), and for
 
 | mail server | resource | group | page |
 |---|---|---|---|
-{names}
-"""
+{names}"""
 
 SERVER_RUNBOOKS = """\
 # Runbooks for one mail server
 All commands need root. The [other runbooks](runbooks.md) apply to several mail
 servers.
-
 """
 
 DRBD_RUNBOOKS = """\
@@ -151,7 +149,7 @@ def _runbook_places() -> dict[str, Place]:
 
 
 def _runbook_page(document: str, introduction: str) -> str:
-    """Return a page of runbooks, with a list of them after the introduction."""
+    """Return a page of runbooks."""
     places = _runbook_places()
     links = {}
     for title, place in places.items():
@@ -163,12 +161,11 @@ def _runbook_page(document: str, introduction: str) -> str:
             paragraph = paragraph.replace(f"`{title}`", link)
         return _link_pages(paragraph)
 
-    contents = body = ""
+    body = ""
     for title, place in places.items():
         if place.document == document:
-            contents += f"- {links[title]}\n"
             body += f"\n## {title}\n{_chapters(place.server, add_links)[title]}\n"
-    return HEAD.format(source="man/sections/runbooks") + introduction + contents + body
+    return HEAD.format(source="man/sections/runbooks") + introduction + body
 
 
 def _link_pages(paragraph: str) -> str:
