@@ -135,13 +135,26 @@ def test_manual_page_adds_the_alert(machine, kopano, shell):
     assert alert in clusterplan.meaning(machine.path(CLUSTER).read_text())["alerts"]
 
 
-def test_readme_makes_the_smallest_group_for_cyrus(machine):
-    pages = "".join((EXAMPLES.parent / name).read_text() for name in ("README.md", "docs/cyrus.md"))
-    clusterplan.write(machine, CLUSTER, clusterplan.empty_cib(machine))
-    for beginning in ("pcs stonith create", "crm configure load"):
-        [commands] = re.findall(rf"```sh\n({beginning}.*?)```", pages, re.DOTALL)
-        follow(machine, commands)
-    assert all(cib.find(configuration(machine), name) for name in ("fence_bob", "cyrus_imapd"))
+def without_reload(meaning):
+    """Remove the operations that pcs copies from the meta-data, and that the examples leave out."""
+    for *_, operations in meaning["primitives"].values():
+        operations -= {operation for operation in operations if operation[0].startswith("reload")}
+    return meaning
+
+
+def test_readme_completes_the_example_for_bluemind_in_one_change(machine):
+    readme = (EXAMPLES.parent / "README.md").read_text()
+    [commands] = re.findall(r"```sh\n(pcs .*?)```", readme, re.DOTALL)
+    empty = clusterplan.empty_cib(machine)
+    example = load(machine, "pcs", "bluemind5-shared-storage/cluster", over=empty).cib
+    for resource in ("bluemind_guard", "bluemind_services"):
+        on_file(machine, f"cibadmin --delete --xml-text '<primitive id=\"{resource}\"/>'")
+
+    before = machine.path(CLUSTER).read_text()
+    result, changes = run_example(machine, before, f"set -e; cd /tmp\n{commands}")
+    assert (result.returncode, changes) == (0, 1), result.stdout + result.stderr
+    after = clusterplan.meaning(machine.path(CLUSTER).read_text())
+    assert without_reload(after) == clusterplan.meaning(example)
 
 
 # A pair with a witness

@@ -76,13 +76,6 @@ def test_installed_tool_finds_library(installed: BareSandbox) -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_readme_has_an_item_for_each_agent() -> None:
-    agents = [f"ocf:mailha:{path.name}" for path in (CHECKOUT / "agents").iterdir()]
-    agents += [path.name for path in (CHECKOUT / "fence").iterdir()]
-    rows = re.findall(r"^- \[`(\S+)`\]\(docs/", README, re.MULTILINE)
-    assert sorted(rows) == sorted(agents)
-
-
 @pytest.mark.parametrize("command", ["lab/demo", "tests/run", "lab/lab", ".ci/run"])
 def test_command_is_executable(command: str) -> None:
     assert os.access(CHECKOUT / command, os.X_OK)

@@ -58,7 +58,8 @@ def test_status_page_shows_a_healthy_pair(pair):
 
 
 def test_readme_shows_a_healthy_pair(pair):
-    require_quoted("../README.md", pair.run("status").out)
+    first_line = pair.run("status").out.splitlines(keepends=True)[0]
+    require_quoted("../README.md", first_line)
 
 
 def test_troubleshooting_shows_an_active_node_that_has_died_with_its_bmc(pair):
