@@ -31,6 +31,8 @@ html_theme = "furo"
 html_title = f"mailha {release}"
 html_show_copyright = False
 html_show_sourcelink = False
+html_static_path = ["phone.css"]
+html_css_files = ["phone.css"]
 
 PAGE_LINK = re.compile(r"\[([^]]+)\]\(([^)#:]+)\.md\)")
 """Matches a link to a whole page."""
