@@ -19,6 +19,7 @@ from mailha.pair.node import Node, NodeUnreachable
 from mailha.site.model.model import Pair
 from mailha.steps import cluster, watch_timer
 from mailha.tasks.setup import move
+from mailha.tasks.setup.migration_plan import check_migration
 from mailha.tasks.setup.steps import continuity, data, transfer
 
 PLAN = move.MigrationPlan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
@@ -68,9 +69,9 @@ def test_machine_directories_are_not_copied(tmp_path):
 def test_check_reports_stopped_mail_during_the_migration():
     machine = FakeMachine()
     machine.files.put(move.PLAN, PLAN.to_json().encode())
-    assert move.MigrationPlan.read(machine) == PLAN and not move.check_migration(machine)
+    assert move.MigrationPlan.read(machine) == PLAN and not check_migration(machine)
     machine.files.put(move.STOPPED, b"")
-    [finding] = move.check_migration(machine)
+    [finding] = check_migration(machine)
     assert finding.level == "critical" and "Cyrus is stopped" in finding.found
 
 

@@ -44,7 +44,7 @@ from mailha.sync.pause import Pause
 from mailha.sync.places import SyncPlaces
 from mailha.tasks import description, unit
 from mailha.tasks.restore import record as restore_record
-from mailha.tasks.setup.move import MigrationPlan
+from mailha.tasks.setup.migration_plan import MigrationPlan
 from mailha.tasks.spare import copies, proof, receiving, serving
 
 RELEASES = Path(__file__).parent / "data" / "stored" / "releases"

@@ -14,24 +14,20 @@ keeps restarting the unit until the cluster is running the site.
 from __future__ import annotations
 
 import contextlib
-import json
 import shlex
 import time
-from dataclasses import dataclass
-from typing import Iterator, Sequence
+from typing import Iterator
 
 from mailha.common import errors
 from mailha.console import journal
-from mailha.findings import catalog
-from mailha.findings.finding import CRITICAL, Finding
 from mailha.node.machine import Machine
-from mailha.pair.node import CommandFailed, Node, NodeUnreachable, local
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable
 from mailha.pair.paths import DIRECTORY
 from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.services import contents
 from mailha.services.contents import PARTS
-from mailha.site.model.model import Pair, Site
+from mailha.site.model.model import Pair
 from mailha.steps import (
     cluster,
     config_sync,
@@ -47,6 +43,7 @@ from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.runner import Reporter
 from mailha.steps.state import BEGUN, COMMITTED, MOVED, PLAN, STOPPED
 from mailha.steps.step import Step
+from mailha.tasks.setup.migration_plan import MigrationPlan
 from mailha.tasks.setup.steps import (
     accepted_mail,
     baseline,
@@ -103,41 +100,6 @@ STANDBY_TIMEOUT = 120.0
 """How long the rollback waits for an unresponsive standby, in seconds."""
 
 POLL_INTERVAL = 0.5
-
-
-@dataclass
-class MigrationPlan:
-    """The input for the migration unit.
-
-    own: the address at which the single server serves.
-    other: the address of the standby.
-    mark: the id of this setup, which the commit writes to the mail disk.
-    network: the network mounts on the original node.
-    close_ports: True if ports that are closed today are to be closed at the floating address.
-    keeps_addresses: True if the single server has one of the floating addresses.
-    """
-
-    site: Site
-    own: str
-    other: str
-    mark: str
-    network: Sequence[str] = ()
-    close_ports: bool = False
-    keeps_addresses: bool = False
-
-    def to_json(self) -> str:
-        """Return the contents of the PLAN file."""
-        return json.dumps({**vars(self), "site": self.site.to_json()})
-
-    @classmethod
-    def read(cls, machine: Machine) -> MigrationPlan:
-        """Return the plan of the migration that is in progress on this machine."""
-        members = json.loads(machine.files.read(PLAN, contents.MAX_FILE_SIZE))
-        return cls(Site.from_json(members.pop("site")), **members)
-
-    def pair(self, machine: Machine) -> Pair:
-        """Return the pair as the original node sees it."""
-        return Pair(self.site, local(machine), Node(machine, self.site.standby, self.other))
 
 
 def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
@@ -300,22 +262,6 @@ class _Log:
         state = self._original.run(["systemctl", "show", "--property=SubState", "--value", UNIT])
         is_idle = state in ("dead", "failed") or state.startswith("auto-restart")
         return "ended" if is_idle and not self._original.exists(PLAN) else state
-
-
-def check_migration(machine: Machine) -> list[Finding]:
-    """Return the `mailha check` finding for a migration on this machine, if there is one."""
-    if not machine.files.exists(PLAN) or not machine.files.exists(STOPPED):
-        return []
-    return [
-        Finding(
-            catalog.MAIL_MOVES,
-            CRITICAL,
-            f"{MigrationPlan.read(machine).site.title} is stopped: its mail is being moved "
-            "to the cluster's disks",
-            "No client gets mail until the migration is finished.",
-            "mailha setup     # shows the progress, and resumes",
-        )
-    ]
 
 
 # The unit, on the original node

@@ -40,6 +40,7 @@ from mailha.tasks.setup.address_questions import ADDRESS6
 from mailha.tasks.setup.change_questions import MORE, ChangeQuestions
 from mailha.tasks.setup.consent import Consent
 from mailha.tasks.setup.keeping import KEPT, Keeping
+from mailha.tasks.setup.migration_plan import MigrationPlan
 from mailha.tasks.setup.other_node import read_pair
 from mailha.tasks.setup.phase import Phase
 from mailha.tasks.setup.site_questions import SiteQuestions
@@ -105,7 +106,7 @@ class NewPairSetup:
         preparation = [*standby_steps(pair, answers.inventory, answers.conflicts), *cluster_steps]
         fencing_tests = plan.fencing_steps(self._machine, pair.site, nodes)
         disk_steps = plan.disk_steps(pair, nodes, setup_id, answers.disks.resource)
-        migration = move.MigrationPlan(
+        migration = MigrationPlan(
             pair.site,
             *_migration_addresses(pair, nodes, links),
             setup_id,
