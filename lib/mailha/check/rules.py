@@ -5,12 +5,14 @@ To add a check, give it a row in TABLE, and its fact a field in mailha.check.nod
 node does not send that field, so its default must cause no finding.
 
 The collectors run in the order of the table, so a collector may read the facts of earlier rows;
-those in FIRST may read none. The rules run when all nodes have answered, and may read any fact.
+those in FIRST may read none. Those in ASIDE run next to the later rows, which therefore must not
+read their facts. The rules run when all nodes have answered, and may read any fact.
 """
 
 from __future__ import annotations
 
 import enum
+from concurrent.futures import ThreadPoolExecutor
 from typing import Callable, Iterable, NamedTuple, Sequence
 
 import mailha
@@ -266,6 +268,9 @@ FIRST = [rule for rule in TABLE if rule.key in ("addresses", "used")]
 
 REST = [rule for rule in TABLE if rule not in FIRST]
 
+ASIDE = [rule for rule in TABLE if rule.key in ("site", "needs", "ports")]
+"""The search of the node's files, which takes as long as all other collectors together."""
+
 WITHOUT_CLUSTER = [rule for rule in TABLE if rule.scope is Scope.ALWAYS]
 
 
@@ -288,13 +293,23 @@ def begin(machine: Machine, cib: Cib | None, node: str) -> Inspection:
 
 def add_facts(here: Inspection, rows: Sequence[Rule]) -> None:
     """Collect the facts of these rows. The field `unknown` gets the errors of the collectors."""
-    facts = here.facts
-    for rule in rows:
-        is_possible = here.has_cluster or rule.scope in (Scope.MACHINE, Scope.ALWAYS)
-        if rule.collect and is_possible:
-            with errors.recorded_in(facts.unknown):
-                setattr(facts, rule.key, rule.collect(here))
-    facts.unknown = list(dict.fromkeys(facts.unknown))  # one cause can fail several collectors
+    jobs = []
+    with ThreadPoolExecutor(1) as second_thread:
+        for rule in rows:
+            if rule in ASIDE:
+                jobs.append(second_thread.submit(_add_fact, here, rule))
+            else:
+                _add_fact(here, rule)
+    for job in jobs:
+        job.result()
+    here.facts.unknown = sorted(set(here.facts.unknown))  # one cause can fail several collectors
+
+
+def _add_fact(here: Inspection, rule: Rule) -> None:
+    is_possible = here.has_cluster or rule.scope in (Scope.MACHINE, Scope.ALWAYS)
+    if rule.collect and is_possible:
+        with errors.recorded_in(here.facts.unknown):
+            setattr(here.facts, rule.key, rule.collect(here))
 
 
 def apply(situation: Situation, rows: Sequence[Rule]) -> list[Finding]:

@@ -110,8 +110,7 @@ class SitePaths:
         self._os_users = _os_users(machine)
         self._foreign = {mount.mount_point for mount in mounts.mounts(machine)
                          if not is_volume(mount)}
-        self._site_directories = set(ancestors(path for path in database.paths_of(SITE)
-                                               if path.startswith("/usr/"))) - {""}
+        self._site_directories = _directories_in_usr(database.paths_of(SITE))
         self._site_paths = database.site_paths()
         self._skipped = {*taken, *kept, *self._foreign}
         self.directories: list[str] = []
@@ -230,6 +229,12 @@ class SitePaths:
         return entry.is_dir(follow_symlinks=False) and path not in self._database.owners \
             and _uid(entry) != 0 and self._belongs_to_site(path) \
             and not _contains(path, self._programs)
+
+
+def _directories_in_usr(paths: Iterable[str]) -> set[str]:
+    """Return the directories above those paths that are in /usr."""
+    parents = {path.rpartition("/")[0] for path in paths if path.startswith("/usr/")}
+    return parents.union(ancestors(parents)) - {""}
 
 
 def _uid(entry: os.DirEntry[str]) -> int:
