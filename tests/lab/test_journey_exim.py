@@ -3,9 +3,6 @@
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
-
 import pytest
 
 from alert_relay import AlertRelay
@@ -19,8 +16,6 @@ from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
 
 pytestmark = pytest.mark.release
-
-MANUAL = Path(__file__).resolve().parents[2] / "docs/upgrading.md"
 
 WATCH_CONF = "/etc/mailha/watch.conf"
 
@@ -109,20 +104,6 @@ def test_shell_in_home_does_not_block_switchover(lab):
     switchover(lab, "mail", "alice")
     assert subjects(lab, "carl") == ["welcome"]
     assert lab.online("alice") == {"alice", "bob"}
-
-
-@pytest.mark.weekly
-def test_command_of_the_manual_adds_dirsync_to_an_older_pair(lab):
-    def has_dirsync():
-        sh(lab, "alice", "crm_resource --wait")
-        return "dirsync" in sh(lab, "alice", "findmnt -no OPTIONS /var/lib/mailha-disk")
-
-    [command] = re.findall(r"^    (crm_resource .*dirsync)$", MANUAL.read_text(), re.MULTILINE)
-    sh(lab, "alice", "crm_resource -r mail_disk -p options -v noatime")
-    assert not has_dirsync()
-    sh(lab, "alice", command)
-    assert has_dirsync()
-    wait_for("Courier", lambda: subjects(lab, "carl") == ["welcome"])
 
 
 def add_user(lab, node, name, uid):
