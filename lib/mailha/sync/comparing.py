@@ -136,7 +136,9 @@ class TreeComparison:
         for path, entry in request.entries.items():
             if path in self.skipped:
                 continue
-            reason = selection.why_not(path, link=entry.kind == SYMLINK)
+            reason = ""
+            if self.present.get(path) != entry:     # otherwise the scan has applied the rules
+                reason = selection.why_not(path, link=entry.kind == SYMLINK)
             for name, local_selection in local_senders.items():
                 if not reason and not local_selection.why_not(path):
                     reason = (f"the receiver sends this path itself, with the resource '{name}', "
@@ -187,8 +189,10 @@ class TreeComparison:
         unowned = {path for path, entry in self._request.entries.items()
                    if not ((entry.owner in users or entry.owner.startswith("#"))
                            and (entry.group in groups or entry.group.startswith("#")))}
+        if not unowned:
+            return set()
         return {path for path in self._request.entries
-                if self._may_be_system(path) and within(unowned, path)}
+                if within(unowned, path) and self._may_be_system(path)}
 
     def _keep_directories_of(self, paths: Iterable[str]) -> None:
         """Record that the given paths stay, so that their parent directories are not deleted."""
