@@ -7,11 +7,12 @@ In any doubt, the files are saved too. That costs only space.
 from __future__ import annotations
 
 import os
+import re
 from typing import Collection, Sequence
 
 from mailha.common import errors
 from mailha.node import mounts
-from mailha.node.commands import ENVIRONMENT
+from mailha.node.commands import ENVIRONMENT, describe_exit
 from mailha.node.machine import Machine
 from mailha.node.mounts import is_within
 from mailha.products import dumps
@@ -25,6 +26,12 @@ from mailha.steps.databases import locate
 from mailha.tasks.description import Description, OmittedFiles
 
 _KINDS = {"mariadb", "postgresql"}
+
+_VANISHED = re.compile(r"(/\S*/)?du: cannot (access|read directory) .*: No such file or directory")
+
+
+class UnknownSize(errors.Failed):
+    """du has failed. Unlike an error of the DumpRunner itself, this need not end a backup."""
 
 
 def data_directories(
@@ -67,15 +74,27 @@ def find(machine: Machine, database: DatabaseDump, directory: str, run: DumpRunn
     except OSError:
         return nothing
     paths = [f"{machine.root}{directory}/{name}" for name in names]
-    return OmittedFiles(directory, names, size_of(paths, run))
+    try:
+        return OmittedFiles(directory, names, size_of(paths, run))
+    except UnknownSize:  # a restore could not check whether it has room for the database
+        return nothing
 
 
 def size_of(paths: Sequence[str], run: DumpRunner) -> int:
-    """Return the bytes that some paths take. A file that vanishes changes only du's exit code."""
+    """Return the bytes that some paths take. A file may vanish meanwhile. Raises UnknownSize."""
     if not paths:
         return 0
-    words = run(["du", "-scB1", "--", *paths], ENVIRONMENT).stdout.split()
-    return int(words[-2]) if words else 0
+    result = run(["du", "-scB1", "--", *paths], ENVIRONMENT)
+    messages = os.fsdecode(result.stderr).splitlines()
+    faults = [message for message in messages if not _VANISHED.fullmatch(message)]
+    is_harmless = result.code == 1 and bool(messages) and not faults
+    if result.code != 0 and not is_harmless:
+        cause = f": {errors.printable(faults[0])}" if faults else ""
+        raise UnknownSize(
+            f"cannot measure the files of a database: du {describe_exit(result.code)}{cause}",
+            remedy="fix the cause, and run the command again",
+        )
+    return int(result.stdout.split()[-2])
 
 
 def replace_path(machine: Machine, described: Description, omitted: OmittedFiles) -> bool:
