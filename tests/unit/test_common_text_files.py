@@ -64,6 +64,15 @@ def test_the_list_of_services_on_one_node_is_read(saved):
     assert companions.read_one_node_list(machine) == ["a.service", "c.service"]
 
 
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_list_of_services_on_one_node_in_utf_16_is_not_ignored(encoding):
+    machine = FakeMachine()
+    machine.files.make_directory("/etc/mailha")
+    machine.files.write_atomic(companions.ONE_NODE_FILE, "a.service\r\n".encode(encoding))
+    with pytest.raises(errors.Failed, match="/etc/mailha/one-node is not in UTF-8"):
+        companions.read_one_node_list(machine)
+
+
 @pytest.mark.parametrize("written, meant", [
     ('"bob"', "bob"), ("'bob'  # the standby", "bob"), ("bob\t#standby", "bob"), ("“bob”", "bob"),
     ('"a", "b"', "a, b"), ('"a # b"', "a # b"), ("# later", ""), ("bob # it's \"new\"", "bob"),

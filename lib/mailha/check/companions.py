@@ -8,13 +8,14 @@ services are ignored.
 from __future__ import annotations
 
 import hashlib
+import os
 from dataclasses import dataclass, field
 from fnmatch import fnmatch
 from itertools import permutations
 from typing import Collection, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.cluster.cib import Cib, all_resources
-from mailha.common import text_files
+from mailha.common import errors, text_files
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node import systemd
@@ -129,12 +130,20 @@ def collect(machine: Machine, cib: Cib, lists: UnitLists) -> dict[str, Companion
     return companions
 
 
+def parse_one_node_list(text: str) -> list[str]:
+    """Return the entries in the exact text of ONE_NODE_FILE. Raises errors.Failed."""
+    if "\0" in text:    # as in UTF-16, where no name would match
+        raise errors.Failed(f"{ONE_NODE_FILE} is not in UTF-8", remedy="save it as UTF-8")
+    return text_files.parse_list(text_files.decode(os.fsencode(text)))
+
+
 def read_one_node_list(machine: Machine) -> list[str]:
     """Return the names of the services that are meant to run on one node only.
 
     Listing one of a program's units covers all of them; Debian's Postfix, for example, has two.
+    Raises errors.Failed.
     """
-    names = text_files.parse_list("\n".join(_lines(machine, ONE_NODE_FILE)))
+    names = parse_one_node_list(machine.files.text(ONE_NODE_FILE))
     return names + [unit for product in PRODUCTS if not set(names).isdisjoint(product.units)
                     for unit in product.units if unit not in names]
 

@@ -3,13 +3,12 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 from typing import NamedTuple, Sequence
 
 from mailha.check import companions
 from mailha.cluster.cib import Cib, all_resources
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.products.catalog import in_cluster
@@ -119,7 +118,7 @@ def _initial_contents(pair: Pair, running: Cib) -> Contents:
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
     text = pair.active.read(companions.ONE_NODE_FILE) or ""
-    stays = text_files.parse_list(text_files.decode(os.fsencode(text)))
+    stays = companions.parse_one_node_list(text)
     more = [ip for ip in site.ips[1:] if ip != site.ip6]
     listed = Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
     return listed._replace(more_addresses=more)

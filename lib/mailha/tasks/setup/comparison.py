@@ -3,13 +3,12 @@
 
 from __future__ import annotations
 
-import os
 from typing import Collection, Iterator, Sequence
 
-from mailha.check.companions import ONE_NODE_FILE
+from mailha.check.companions import ONE_NODE_FILE, parse_one_node_list
 from mailha.cluster import secrets
 from mailha.cluster.fence_agents import BMC, BMC_DEVICE, SETUP_OFFERS, method_of, setup_offer
-from mailha.common import errors, text_files
+from mailha.common import errors
 from mailha.console.questions import NO, YES, Questions
 from mailha.console.terminal import Terminal
 from mailha.pair.node import Node
@@ -182,8 +181,7 @@ def _short_name(node: str) -> str:
 
 def _exceptions_to_what_moves(answers: dict[str, str], node: Node) -> Iterator[str]:
     """Yield the names of the answers that only a converted pair can apply."""
-    text = text_files.decode(os.fsencode(node.read(ONE_NODE_FILE) or ""))
-    staying = text_files.parse_list(text.lower())
+    staying = [name.lower() for name in parse_one_node_list(node.read(ONE_NODE_FILE) or "")]
     for name, answer in answers.items():
         if name in (inventory_screen.MACHINE, inventory_screen.MOVE):
             if answer not in ("", inventory_screen.NOTHING):
