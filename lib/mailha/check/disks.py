@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import shlex
-from typing import Iterable, Iterator
+from typing import Iterator
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
@@ -16,7 +16,7 @@ from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node import drbd
-from mailha.node.mounts import is_at_or_below
+from mailha.node.mounts import contains_any
 from mailha.products.catalog import in_cluster
 
 GUARD = "ocf:mailha:fencing-guard"
@@ -177,12 +177,12 @@ def _lost_disk(resource: str, node: str, lost: LostDisks) -> Finding:
 
 def _start_order_problems(situation: Situation) -> Iterator[Finding]:
     """Yield services that may start before their disk, and disks without a fencing-guard."""
-    filesystems = [resource
-                   for resource in disks.filesystems(situation.cib) if not resource.is_stopped]
+    filesystems = [resource for resource in disks.filesystems(situation.cib)
+                   if resource.value("directory") and not resource.is_stopped]
     for name, product in in_cluster(situation.cib).items():
         colocated = on_same_node(situation.cib, name)
         data_disks = [resource for resource in filesystems
-                      if _contains(resource.value("directory"), product.directories)]
+                      if contains_any(resource.value("directory"), product.directories)]
         needed = [resource for resource in data_disks if resource.identifier in colocated]
         if data_disks and not needed and not product.has_instances:
             # None of its data disks is colocated with it, so report the first one. A product
@@ -210,8 +210,3 @@ def _start_order_problems(situation: Situation) -> Iterator[Finding]:
             f"no {GUARD} starts before {', '.join(unguarded)}",
             "Without the guard, the disk is mounted even if fencing does not work or another node "
             "still uses it.", "put a fencing-guard first in the group; that restarts the group")
-
-
-def _contains(mount_point: str, paths: Iterable[str]) -> bool:
-    """Return True if one of the paths is at or below a mount point."""
-    return bool(mount_point) and any(is_at_or_below(place, mount_point) for place in paths)

@@ -92,6 +92,11 @@ def is_within(path: str, directories: Iterable[str]) -> bool:
     return any(is_at_or_below(path, directory) for directory in directories)
 
 
+def contains_any(directory: str, paths: Iterable[str]) -> bool:
+    """Return True if one of the paths is at or below the directory."""
+    return any(is_at_or_below(path, directory) for path in paths)
+
+
 def overlap(first: str, second: str) -> bool:
     """Return True if the paths are equal or one contains the other. Links are not resolved."""
     return is_at_or_below(first, second) or is_at_or_below(second, first)

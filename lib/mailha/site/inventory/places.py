@@ -17,7 +17,7 @@ from typing import Collection, Iterable
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.node.mounts import Mount, is_at_or_below, is_within
+from mailha.node.mounts import Mount, contains_any, is_at_or_below, is_within
 from mailha.node.packages import Version
 from mailha.node.paths import locate_each
 from mailha.site.inventory.packages import SITE, PackageDatabase, kind_of, matcher
@@ -164,12 +164,13 @@ class SitePaths:
                 self.directories += [child for child, child_entry in self._entries(path)
                                      if self._is_service_directory(child, child_entry)
                                      and _uid(child_entry) not in self._os_users]
-            elif path in PARENTS or _contains(path, self._taken):
+            elif path in PARENTS or contains_any(path, self._taken):
                 self._search(path)
             elif path in ALWAYS_MOVING:
                 self.directories.append(path)
             elif self._belongs_to_site(path):
-                (self.pinned if _contains(path, self._programs) else self.directories).append(path)
+                has_program = contains_any(path, self._programs)
+                (self.pinned if has_program else self.directories).append(path)
 
     def _search_software(self, directory: str) -> None:
         """Find plugins, patched programs and data among the files of the site's packages."""
@@ -228,7 +229,7 @@ class SitePaths:
         """Return True for an unpackaged directory of the site that a non-root account owns."""
         return entry.is_dir(follow_symlinks=False) and path not in self._database.owners \
             and _uid(entry) != 0 and self._belongs_to_site(path) \
-            and not _contains(path, self._programs)
+            and not contains_any(path, self._programs)
 
 
 def _directories_in_usr(paths: Iterable[str]) -> set[str]:
@@ -362,7 +363,3 @@ def _os_users(machine: Machine) -> set[int]:
     rows = [line.split(":") for line in read_text(machine, "/etc/passwd").splitlines()]
     return {int(row[2]) for row in rows
             if is_entry("passwd", row) and is_os_account(row[0]) and row[0] != "nobody"}
-
-
-def _contains(directory: str, paths: Iterable[str]) -> bool:
-    return any(is_at_or_below(path, directory) for path in paths)
