@@ -122,6 +122,13 @@ def facts(name, **more):
     return Facts(name, 1000.0, "0.2.0", **{**defaults, **more})
 
 
+def collected(machine, parsed_cib, node, rows=rules.TABLE):
+    """Return the facts that these rows collect on a machine."""
+    here = rules.begin(machine, parsed_cib, node)
+    rules.add_facts(here, rows)
+    return here.facts
+
+
 def situation(resources=MAIL, *, devices=DEVICES, constraints="", options="", seen=None,
               corosync=COROSYNC, links="", alice=None, bob=None, verdict=None, foreign_owners=None,
               tested_devices=""):
@@ -641,7 +648,7 @@ def test_version_timeout_is_not_reported_as_a_missing_server(monkeypatch):
         raise errors.Failed("`master -V` timed out after 5 s")
 
     monkeypatch.setattr(CyrusProduct, "installed_version", time_out)
-    bob = rules.collect(FakeMachine(), None, "bob")
+    bob = collected(FakeMachine(), None, "bob")
     assert "`master -V` timed out after 5 s" in bob.unknown
     assert not findings_of(situation(bob=facts("bob", versions=bob.versions)))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 from fake_machine import FakeMachine
-from test_check import situation
+from test_check import collected, situation
 from test_used_files import MAIL
 
 from mailha.check import rules
@@ -22,7 +22,7 @@ def findings(monkeypatch, of_standby):
     state = situation(MAIL)
     for node, listeners in ("bob", OF_ACTIVE), ("alice", of_standby):
         monkeypatch.setattr(units, "listeners", lambda machine: listeners)
-        state.facts[node] = parse(rules.collect(FakeMachine(), state.cib, node, ROWS).to_json())
+        state.facts[node] = parse(collected(FakeMachine(), state.cib, node, ROWS).to_json())
     return rules.apply(state, ROWS)
 
 

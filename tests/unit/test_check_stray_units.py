@@ -4,7 +4,7 @@
 import pytest
 from configurations import configuration
 from fake_machine import FakeMachine, FakeUnit
-from test_check import GUARD, IP, disk, facts, findings_of, group, primitive, situation
+from test_check import GUARD, IP, collected, disk, facts, findings_of, group, primitive, situation
 
 from mailha.check import rules
 from mailha.check.node import UnitFacts
@@ -26,7 +26,7 @@ def stray(resources, *, running=(), wanted_by=None):
         machine.files.put(f"/etc/systemd/system/{target}.target.wants/{name}.service", b"")
     listing = "".join(f"{name}.service loaded active running\n" for name in running)
     machine.children.answer(LIST_UNITS, stdout=listing.encode())
-    found = rules.collect(machine, cib.parse(configuration(resources=resources)), "alice", ROWS)
+    found = collected(machine, cib.parse(configuration(resources=resources)), "alice", ROWS)
     assert not found.unknown
     return found.stray_units
 

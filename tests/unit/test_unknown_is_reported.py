@@ -11,9 +11,10 @@ import pytest
 import sample_sites
 from fake_machine import FakeMachine, FakeUnit
 from fake_pair import FakePair
+from test_check import collected
 from test_cluster_drbd_handler import SUSPENDED, Cluster
 
-from mailha.check import local_mail, rules, sbd, settings
+from mailha.check import local_mail, sbd, settings
 from mailha.cluster import boot_order, drbd_handler, mirrors, pacemaker, watchdog
 from mailha.cluster.update_labels import KNOWN_USERS
 from mailha.common import errors
@@ -59,7 +60,7 @@ def test_unreadable_queue_of_the_standby_is_reported(monkeypatch):
     machine = FakeMachine()
     machine.files.put(programs.STANDBY_POSTFIX_FILE, b"")
     monkeypatch.setattr(local_mail.queue_files, "count", count)
-    assert "/var/spool/postfix" in rules.collect(machine, None, "bob").unknown[0]
+    assert "/var/spool/postfix" in collected(machine, None, "bob").unknown[0]
 
 
 @pytest.mark.parametrize("code, state", [(0, "warning"), (69, "unknown")])

@@ -14,7 +14,7 @@ from dataclasses import asdict
 import pytest
 from fake_machine import FakeMachine
 from fake_pair import serving_pair
-from test_check import CYRUS, GUARD, IP, disk, group, primitive, situation, status
+from test_check import CYRUS, GUARD, IP, collected, disk, group, primitive, situation, status
 from test_site_inventory import Server
 
 from mailha.check import companions, rules, standby_files, used_files, writing
@@ -104,7 +104,7 @@ class Pair:
     def findings(self, here="bob"):
         state = situation(self.resources)
         for name, node in ("bob", self.bob), ("alice", self.alice):
-            facts = rules.collect(node.machine, state.cib, name, ROWS)
+            facts = collected(node.machine, state.cib, name, ROWS)
             assert not facts.unknown
             state.facts[name] = parse(facts.to_json())
         vars(state.facts["alice"]).update(self.changes)
@@ -323,7 +323,7 @@ def test_directory_that_setup_has_left_on_the_machine_is_not_reported(pair):
 
 def test_file_that_another_rule_reports_is_no_second_finding(pair):
     pair.bob.start("postfix", reads=["/srv/users"], writes=["/ssd/wal/0001"])
-    facts = rules.collect(pair.bob.machine, pair.cib, "bob", ROWS)
+    facts = collected(pair.bob.machine, pair.cib, "bob", ROWS)
     facts.linked_data = {"/var/lib/cyrus/pg_wal": "/ssd/wal"}
     facts.needs = NeedsFacts(paths=PathFacts(digests={"/srv/users": "1"}))
     state = situation(MAIL, bob=facts)
@@ -397,7 +397,7 @@ def test_program_that_both_nodes_lack_is_not_needed(pair):
 
 def test_missing_program_is_no_second_finding(pair):
     pair.bob.start("postfix", reads=["/opt/filter"])
-    state = situation(MAIL, bob=rules.collect(pair.bob.machine, pair.cib, "bob", ROWS))
+    state = situation(MAIL, bob=collected(pair.bob.machine, pair.cib, "bob", ROWS))
     state.facts["bob"].needs = NeedsFacts(programs=ProgramFacts(present=["/opt/filter"]))
     state.facts["alice"].needs = NeedsFacts(programs=ProgramFacts(missing={"/opt/filter": "a"}))
     state.replies = [standby_files.Reply({"/opt/filter": "absent"}, node="alice", active="bob")]
@@ -460,7 +460,7 @@ def test_database_that_runs_apart_from_the_mail_server_counts(pair):
     pair.alice.put(records.path_of("sql"))
     pair.alice.start("mariadb", writes=["/srv/redo/ib_logfile0"])
     seen = status(others='<resource id="sql"><node name="alice"/></resource>')
-    facts = rules.collect(pair.alice.machine, pair.cib, "alice", ROWS)
+    facts = collected(pair.alice.machine, pair.cib, "alice", ROWS)
     [finding] = rules.apply(situation(pair.resources, alice=facts, seen=seen), ROWS)
     assert finding.found == "mariadb.service writes to /srv/redo/ib_logfile0 on alice's own disk"
 
@@ -494,7 +494,7 @@ def test_older_standby_is_not_asked(pair, monkeypatch):
 
 def test_data_on_the_own_disk_need_no_login_on_the_standby(pair):
     pair.bob.start("postfix", writes=["/srv/state"])
-    state = situation(MAIL, bob=rules.collect(pair.bob.machine, pair.cib, "bob", ROWS))
+    state = situation(MAIL, bob=collected(pair.bob.machine, pair.cib, "bob", ROWS))
     del state.facts["alice"]
     assert [finding.check for finding in rules.apply(state, ROWS)] == ["site-data"]
 

@@ -274,13 +274,6 @@ ASIDE = [rule for rule in TABLE if rule.key in ("site", "needs", "ports")]
 WITHOUT_CLUSTER = [rule for rule in TABLE if rule.scope is Scope.ALWAYS]
 
 
-def collect(machine: Machine, cib: Cib | None, node: str, rows: Sequence[Rule] = TABLE) -> Facts:
-    """Return the facts about this node. The arguments are those of begin() and add_facts()."""
-    here = begin(machine, cib, node)
-    add_facts(here, rows)
-    return here.facts
-
-
 def begin(machine: Machine, cib: Cib | None, node: str) -> Inspection:
     """Return an inspection that has no facts yet.
 
