@@ -16,6 +16,7 @@ from mailha.common import errors
 from mailha.services import contents
 from mailha.site.directories import disk_parents, originals
 from mailha.site.inventory import source_mounts
+from mailha.site.inventory.packages import PackageReader
 from mailha.steps import homes, volumes
 from mailha.steps.state import MOVED
 from mailha.tasks.setup import repair
@@ -171,7 +172,7 @@ def test_rename_keeps_earlier_originals_and_check_reports_later_writes(machines,
     alice.write(contents.FILE, machines.plan(directories=["/var/vmail"]).site.contents.to_json())
 
     def findings():
-        facts = check_site.collect(alice.machine, None, "alice", [])
+        facts = check_site.collect(alice.machine, None, "alice", [], PackageReader(alice.machine))
         return [(finding.check, finding.level)
                 for finding in check_site.find_problems(with_fact("site", {"alice": facts}))]
 

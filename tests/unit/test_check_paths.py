@@ -73,7 +73,7 @@ def of_pair(alice, bob):
     for name, server, listed in ("alice", alice, ["redis"]), ("bob", bob, []):
         server.put(contents.FILE, SITE.to_json())
         found = needs.NeedsFacts()
-        needs.add_site(server.machine, state.cib, found)
+        needs.add_site(server.machine, state.cib, found, packages.PackageReader(server.machine))
         site = SiteFacts(installed={"redis": "1"}, listed=listed)
         state.facts[name] = Facts(name, 0, site=site, needs=found)
     return list(standby.find_problems(state))

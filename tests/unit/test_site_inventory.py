@@ -406,8 +406,13 @@ def active(server, monkeypatch):
     return server
 
 
+def site_facts(node, running, unknown):
+    reader = packages.PackageReader(node.machine)
+    return check.collect(node.machine, running, "bob", unknown, reader)
+
+
 def findings(node, **others):
-    facts = check.collect(node.machine, cib.parse(configuration()), "bob", [])
+    facts = site_facts(node, cib.parse(configuration()), [])
     return [(finding.check, finding.found)
             for finding in check.find_problems(with_fact("site", {"bob": facts, **others}))]
 
@@ -466,7 +471,7 @@ def test_saslauthd_that_the_cyrus_agent_starts_is_not_reported_as_left_behind(ac
     assert [name for name, _ in findings(active)] == ["site-service"]
     with_cyrus = cib.parse(configuration(
         resources='<primitive id="imapd" class="ocf" provider="mailha" type="cyrus"/>'))
-    assert check.collect(active.machine, with_cyrus, "bob", []).units == []
+    assert site_facts(active, with_cyrus, []).units == []
 
 
 def test_lists_do_not_differ_while_docker_does_not_answer(active, monkeypatch):
@@ -474,10 +479,10 @@ def test_lists_do_not_differ_while_docker_does_not_answer(active, monkeypatch):
         raise errors.Failed("Docker does not answer")
 
     active.machine.children.answer(["sh"])      # Postfix delivers with no command
-    healthy, unknown = check.collect(active.machine, cib.parse(configuration()), "bob", []), []
+    healthy, unknown = site_facts(active, cib.parse(configuration()), []), []
     monkeypatch.setattr(check.survey, "collect", hang)
     assert findings(active, alice=healthy) == []
-    check.collect(active.machine, cib.parse(configuration()), "bob", unknown)
+    site_facts(active, cib.parse(configuration()), unknown)
     assert unknown == ["Docker does not answer"]
 
 

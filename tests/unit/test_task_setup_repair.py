@@ -18,6 +18,7 @@ from mailha.pair.keys import public_key
 from mailha.products import programs
 from mailha.services import contents, guards
 from mailha.site.agents import unit_guards
+from mailha.site.inventory.packages import PackageReader
 from mailha.site.records import watch_settings
 from mailha.steps import users
 from mailha.tasks.setup import repair
@@ -34,7 +35,8 @@ class LiveFacts:
 
     def items(self):
         unknown = []
-        facts = site_check.collect(self._machine, None, self._machine.name, unknown)
+        packages = PackageReader(self._machine)
+        facts = site_check.collect(self._machine, None, self._machine.name, unknown, packages)
         assert not unknown
         return [("site", facts)]
 

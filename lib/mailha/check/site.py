@@ -47,7 +47,7 @@ _BY_HAND = ("add it on both nodes; in the manual, see 'Delivery through a pipe' 
 
 
 def collect(machine: Machine, cib: Cib, node: str, unknown: list[str],
-            packages: PackageReader | None = None) -> SiteFacts:
+            packages: PackageReader) -> SiteFacts:
     """Return the facts of this node. Raises errors.Failed if contents.FILE is damaged.
 
     unknown: gets the error of each part that fails. The other parts are still reported.
@@ -124,7 +124,7 @@ def _tcp(sockets: list[str]) -> list[str]:
 
 
 def _add_inventory(machine: Machine, cib: Cib, node: str, site: Contents, facts: SiteFacts,
-                   packages: PackageReader | None) -> None:
+                   packages: PackageReader) -> None:
     """Compare the active node with the site list. Raises errors.Failed."""
     decisions = survey.existing_decisions(site, cib, node)
     inventory = survey.collect(machine, only_inventory=True, packages=packages,

@@ -61,10 +61,10 @@ _TABLE_SUFFIXES = (".db", ".lmdb", ".cdb")
 # The active node
 
 
-def collect(machine: Machine, cib: Cib, packages: PackageReader | None = None) -> UsedFacts:
+def collect(machine: Machine, cib: Cib, packages: PackageReader) -> UsedFacts:
     """Return what the site uses here; nothing on a standby. Raises errors.Failed or OSError."""
     observation = used_files.observe(machine, cib)
-    _look_up_packages(machine, observation, packages or PackageReader(machine))
+    _look_up_packages(machine, observation, packages)
     files = {}
     for path, sighting in observation.files.items():
         package = "" if sighting.is_written else sighting.package or ""

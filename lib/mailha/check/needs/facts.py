@@ -41,8 +41,7 @@ def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[st
                       locales=locales.collect(machine, service))
 
 
-def add_site(machine: Machine, cib: Cib, facts: NeedsFacts,
-             packages: PackageReader | None = None) -> None:
+def add_site(machine: Machine, cib: Cib, facts: NeedsFacts, packages: PackageReader) -> None:
     """Add the facts of a pair that moves its whole site. Raises errors.Failed or OSError."""
     site = contents.read(machine)
     if any(unit.listens_on_any([resolver.PORT]) for unit in site.units):
