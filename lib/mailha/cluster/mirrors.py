@@ -20,8 +20,8 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import started_after
 from mailha.cluster.drbd_rules import Copy, Newest
 from mailha.common import errors
-from mailha.node import drbd, files
-from mailha.node.machine import Machine
+from mailha.node import drbd
+from mailha.node.machine import Machine, wait_for_lock
 
 AGENT = "ocf:linbit:drbd"
 
@@ -86,8 +86,8 @@ def promoted_role(configuration: Cib) -> str:
 def locked(machine: Machine, resource: str) -> Iterator[None]:
     """Lock the constraint against other local processes. Raises errors.Failed if it is locked."""
     machine.files.make_directory(LOCK_DIRECTORY, 0o700)
-    with files.locked(machine, f"{LOCK_DIRECTORY}/mailha-{resource}", 0,
-                      lambda: errors.Failed("another process is changing the constraint")):
+    with wait_for_lock(machine, f"{LOCK_DIRECTORY}/mailha-{resource}", 0,
+                       lambda: errors.Failed("another process is changing the constraint")):
         yield
 
 

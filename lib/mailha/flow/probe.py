@@ -20,9 +20,9 @@ from mailha.flow.result import (ADDRESS, CRITICAL, FILTER, INCOMING, KINDS, LOGI
                                 OUTGOING, OUTSIDE, POLICY, QUEUE, RELAY, RESOLVER, SENDING, SMTP,
                                 SUBMISSION, TABLE, UNKNOWN, WARNING, LogSummary, Outcome,
                                 ProbeResult)
-from mailha.node import documents, files, sockets
+from mailha.node import documents, sockets
 from mailha.node.commands import ChildFailed, ChildTimedOut
-from mailha.node.machine import Machine
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.products.postfix import instances as postfix
 from mailha.products.postfix import listeners, maillog, postqueue
 from mailha.products.postfix.instances import PostfixInstance
@@ -69,7 +69,7 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
     Raises errors.Failed.
     """
     machine.files.make_directory(watch_settings.RUN_DIRECTORY)
-    with files.locked(machine, LOCK, PROBE_TIMEOUT + 5, lambda: errors.Failed(
+    with wait_for_lock(machine, LOCK, PROBE_TIMEOUT + 5, lambda: errors.Failed(
             "timed out waiting for another probe",
             remedy="'systemctl status mailha-watch' shows the running probe")):
         last = result.read(machine) or ProbeResult(0.0)

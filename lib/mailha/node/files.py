@@ -12,13 +12,10 @@ import fcntl
 import os
 import stat
 import struct
-from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping
+from typing import Any, Iterable, Mapping
 
 from mailha.common import errors, text_files
 from mailha.node import labels
-
-if TYPE_CHECKING:
-    from mailha.node.machine import Machine
 
 _REMEDIES = {errno.ENOSPC: "free space on that file system",
              errno.EDQUOT: "raise the quota or free space",
@@ -35,7 +32,6 @@ _SMALL_FILE = 64 << 10
 _FLOCK = struct.Struct("hhqqi")     # struct flock with 64-bit offsets
 _WRITE_LOCK = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 _NO_LOCKS = (errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP)
-_LOCK_POLL_INTERVAL = 0.05
 
 
 class Files:
@@ -191,6 +187,8 @@ class Files:
     def lock(self, path: str) -> FileLock | None:
         """Lock the file, creating it if needed. Return None if another process holds the lock.
 
+        mailha.node.machine.wait_for_lock() waits for it.
+
         This is an fcntl lock. The kernel releases it when the process ends, so it is never stale.
         Unlike a flock(2) lock, it is not inherited by a forked child. A child that hangs on a dead
         disk would otherwise hold the lock for hours.
@@ -228,21 +226,6 @@ class FileLock:
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1
-
-
-def locked(machine: Machine, path: str, timeout: float, busy: Callable[[], errors.Failed]
-           ) -> FileLock:
-    """Wait for the lock on a file, and return it; see Files.lock(). Raises errors.Failed.
-
-    timeout: 0 for a single attempt.
-    busy: returns the error to raise if another process still holds the lock then.
-    """
-    deadline = machine.clock.monotonic() + timeout
-    while (lock := machine.files.lock(path)) is None:
-        if machine.clock.monotonic() >= deadline:
-            raise busy()
-        machine.clock.sleep(_LOCK_POLL_INTERVAL)
-    return lock
 
 
 def write_atomic(path: str, data: bytes, mode: int = 0o644, *, dir_fd: int | None = None,

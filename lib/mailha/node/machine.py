@@ -4,13 +4,17 @@
 from __future__ import annotations
 
 import time
+from typing import Callable
 
+from mailha.common import errors
 from mailha.node.cgroups import Cgroups
 from mailha.node.commands import Children
-from mailha.node.files import Files
+from mailha.node.files import FileLock, Files
 from mailha.node.processes import Processes
 from mailha.node.sockets import Sockets
 from mailha.node.systemd import Systemd
+
+_LOCK_POLL_INTERVAL = 0.05
 
 
 class Machine:
@@ -54,3 +58,19 @@ class Clock:
         """Sleep; return immediately if seconds is not positive."""
         if seconds > 0:
             time.sleep(seconds)
+
+
+def wait_for_lock(
+    machine: Machine, path: str, timeout: float, busy: Callable[[], errors.Failed]
+) -> FileLock:
+    """Wait for the lock on a file, and return it; see Files.lock(). Raises errors.Failed.
+
+    timeout: 0 for a single attempt.
+    busy: returns the error to raise if another process still holds the lock then.
+    """
+    deadline = machine.clock.monotonic() + timeout
+    while (lock := machine.files.lock(path)) is None:
+        if machine.clock.monotonic() >= deadline:
+            raise busy()
+        machine.clock.sleep(_LOCK_POLL_INTERVAL)
+    return lock

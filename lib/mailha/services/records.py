@@ -22,8 +22,8 @@ from mailha.agent.declaration import Call
 from mailha.cluster import renames
 from mailha.common import errors
 from mailha.node.cgroups import default_path
-from mailha.node.files import FileLock, locked, pack, resource_path, unpack
-from mailha.node.machine import Machine
+from mailha.node.files import FileLock, pack, resource_path, unpack
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.services.service import Group, Listening, Service
 
 DIRECTORY = "/run/mailha/active"
@@ -328,7 +328,7 @@ def _lock_file(machine: Machine, path: str, timeout: float, holder: str) -> File
     holder: a description of the lock's holder, for the error message.
     """
     machine.files.make_directory(path.rpartition("/")[0], 0o755)
-    return locked(machine, path, timeout, lambda: Busy(
+    return wait_for_lock(machine, path, timeout, lambda: Busy(
         f"{holder} has been running on this node for {timeout:.0f} s",
         remedy=f"wait until it has finished; 'lslocks' shows the process that holds {path}"))
 

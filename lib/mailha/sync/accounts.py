@@ -26,8 +26,8 @@ from contextlib import contextmanager, suppress
 from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
-from mailha.node import editing, files
-from mailha.node.machine import Machine
+from mailha.node import editing
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.services.contents import Contents
 from mailha.sync import hosts, ssh_keys, system_accounts, unsent_accounts
 from mailha.sync.account_files import (FIELDS, AccountFile, administrators, is_entry, is_human,
@@ -550,7 +550,7 @@ def _locked(machine: Machine, path: str) -> Iterator[None]:
     with suppress(OSError):
         # Any user who can read the file could block us with a read lock.
         os.close(os.open(machine.root + path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
-    with files.locked(machine, path, LOCK_TIMEOUT, lambda: errors.Failed(
+    with wait_for_lock(machine, path, LOCK_TIMEOUT, lambda: errors.Failed(
             f"another process has held {path} for {LOCK_TIMEOUT:g} s",
             remedy="find it with lslocks; someone may have left vipw open")):
         yield

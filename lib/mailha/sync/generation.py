@@ -26,7 +26,7 @@ from mailha.common import errors
 from mailha.node import files
 from mailha.node.commands import ChildFailed
 from mailha.node.files import write_atomic
-from mailha.node.machine import Machine
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.peering.protocol import Refused
 from mailha.sync.settings import SyncPlaces
 
@@ -150,7 +150,7 @@ def locked(machine: Machine, places: SyncPlaces) -> Iterator[None]:
     exits. Raises errors.Failed after LOCK_TIMEOUT.
     """
     places.make(machine)
-    with files.locked(machine, places.lock, LOCK_TIMEOUT, lambda: errors.Failed(
+    with wait_for_lock(machine, places.lock, LOCK_TIMEOUT, lambda: errors.Failed(
             f"process {files.lock_holder(machine.root + places.lock)} held {places.lock} for "
             f"{LOCK_TIMEOUT:g} s",
             remedy="find out why the process is hanging, or kill it (this is safe)")):

@@ -22,8 +22,8 @@ from mailha.cluster.pacemaker import TASK
 from mailha.common import activity, errors
 from mailha.console import journal
 from mailha.node import documents
-from mailha.node.files import lock_holder, locked
-from mailha.node.machine import Machine
+from mailha.node.files import lock_holder
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.pair.node import Node
 from mailha.pair.waiting import wait_until
 from mailha.site.agents import monitor_pause
@@ -157,7 +157,7 @@ def _locked(machine: Machine) -> Iterator[None]:
             remedy="wait until it has ended",
         )
 
-    with locked(machine, LOCK, 0, busy):
+    with wait_for_lock(machine, LOCK, 0, busy):
         require_idle(machine)
         yield
 

@@ -17,8 +17,8 @@ from typing import Callable, Iterator
 
 from mailha.cluster import pacemaker
 from mailha.common import errors
-from mailha.node import documents, files
-from mailha.node.machine import Machine
+from mailha.node import documents
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.services import flush_request
 from mailha.services.health import DOWN, READY
 from mailha.services.updating import ANNOUNCEMENT
@@ -100,7 +100,7 @@ def locked(machine: Machine) -> Iterator[None]:
             remedy="wait until its script has ended, or end that script",
         )
 
-    with files.locked(machine, LOCK, LOCK_TIMEOUT, busy):  # review() holds the lock for a moment
+    with wait_for_lock(machine, LOCK, LOCK_TIMEOUT, busy):  # review() holds the lock for a moment
         yield
 
 

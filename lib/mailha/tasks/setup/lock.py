@@ -18,9 +18,8 @@ import threading
 from typing import Iterator
 
 from mailha.common import errors
-from mailha.node import files
 from mailha.node.files import lock_holder
-from mailha.node.machine import Machine
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.pair.calls import remote
 from mailha.pair.node import CommandFailed, Node
 from mailha.pair.ssh import login
@@ -60,7 +59,7 @@ def held(machine: Machine) -> Iterator[None]:
     if machine.files.is_locked(GUEST_LOCK):
         raise AlreadyRunning("the other machine")
     machine.files.make_directory(DIRECTORY, 0o700)
-    with files.locked(machine, LOCK, 0, lambda: AlreadyRunning("this machine", _holder(machine))):
+    with wait_for_lock(machine, LOCK, 0, lambda: AlreadyRunning("this machine", _holder(machine))):
         yield
 
 

@@ -20,9 +20,9 @@ import time
 from typing import Collection, Iterator
 
 from mailha.common import errors
-from mailha.node import files, space
+from mailha.node import space
 from mailha.node.files import sync_directory
-from mailha.node.machine import Machine
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.pair.copying import COPY_TIMEOUT, EXACT_COPY
 from mailha.pair.node import local
 from mailha.site.backup import layout
@@ -72,7 +72,7 @@ def _names(machine: Machine, prefix: str) -> list[str]:
 @contextlib.contextmanager
 def locked(machine: Machine) -> Iterator[None]:
     """Wait until no other process changes the copies."""
-    with files.locked(machine, LOCK, math.inf, lambda: errors.Failed(f"{LOCK} is locked")):
+    with wait_for_lock(machine, LOCK, math.inf, lambda: errors.Failed(f"{LOCK} is locked")):
         yield
 
 

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from typing import Iterator, Sequence
 
 from mailha.common import errors
-from mailha.node import documents, files
+from mailha.node import documents
 from mailha.node.commands import describe_exit
-from mailha.node.machine import Machine
+from mailha.node.machine import Machine, wait_for_lock
 from mailha.site.records.spare import STATE_DIRECTORY
 from mailha.tasks import arguments
 from mailha.tasks.spare import copies
@@ -65,7 +65,7 @@ def exclusive(machine: Machine) -> Iterator[None]:
             remedy=f"wait until that has ended; 'journalctl -fu {UNIT}' shows a daily test",
         )
 
-    with files.locked(machine, LOCK, 0, busy):
+    with wait_for_lock(machine, LOCK, 0, busy):
         yield
 
 
