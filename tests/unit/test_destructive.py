@@ -25,7 +25,7 @@ CALL = re.compile(r"""
     (.*\.)?(unlink|rmdir|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge
             |rsync|erase|make_file_system|create_metadata|is_same_disk|allow_erasing|rewrite
             |run_editor|pwrite)
-    | .*\.(remove|edit|delete) | (os|.*files)\.replace
+    | .*\.(remove|edit|delete) | (os|safe_paths|.*files)\.replace
     | shutil\.(copy.*|move) | data\.copy | proofs\.record
     | editing\.replace_lines | keys\.revoke
     | (?!.*(stdout|stderr|stream)).*\.write""", re.VERBOSE)

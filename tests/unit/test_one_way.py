@@ -44,3 +44,44 @@ def test_systemctl_has_one_parser_and_one_test_for_an_active_unit():
 def test_one_function_builds_an_ssh_login():
     """The fence agents have their own, because they are shipped without peering/."""
     assert files_with("ConnectTimeout=|ControlMaster=") == {"peering/ssh.py", "fencing/ssh.py"}
+
+
+REPLACE_A_FILE = {
+    "node/files.py": "write_atomic(), for bytes on this machine",
+    "pair/node.py": "Node.write(), in shell, because the node may have no mailha or another one",
+    "node/editor.py": "is sent to a node as a program; keeps ACLs, and writes to a bind mount",
+    "sync/safe_paths.py": "replace(), for the clone of a file or a link, with times and ACLs",
+    "sync/installing.py": "clones many files, and syncs them all at once before the first rename",
+    "products/dovecot/counters.py": "copies the ACL of another file; one sync after all folders",
+    "tasks/setup/steps/edited_files.py": "makes a symbolic link again, of which no copy is left",
+}
+
+RENAME_A_RESULT = {
+    "products/cyrus/index_repair.py",
+    "products/dumps/sqlite.py",
+    "tasks/spare/mboxes.py",
+    "tasks/update/release_dump.py",
+}
+"""These give a finished copy or dump, which may not fit into memory, its final name."""
+
+MOVE_FILES = {
+    "site/directories/originals.py",
+    "steps/apt.py",
+    "steps/configuration.py",
+    "steps/watchdog.py",
+    "sync/kept.py",
+    "tasks/restore/on_machine.py",
+    "tasks/restore/places.py",
+    "tasks/restore/queues.py",
+    "tasks/setup/new_pair.py",
+    "tasks/setup/steps/postfix.py",
+    "tasks/setup/steps/single.py",
+    "tasks/setup/undo.py",
+    "tasks/spare/copies.py",
+}
+"""These move existing files or directories, and write no temporary file."""
+
+
+def test_each_further_way_to_replace_a_file_has_a_reason():
+    renaming = files_with(r"""\bos\.(rename|replace)\(|\.rename\(|"mv"|\bmv ["-]""")
+    assert renaming == {*REPLACE_A_FILE, *RENAME_A_RESULT, *MOVE_FILES}

@@ -19,7 +19,7 @@ from mailha.sync import control
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.kept import NEEDS_REVIEW, REPLACED, UNDELETED, KeptCopies, KeptCopy, format_time
 from mailha.sync.link import PeerLink
-from mailha.sync.safe_paths import clone, parent, sync_to_disk, temporary_name
+from mailha.sync.safe_paths import parent, replace, sync_to_disk
 from mailha.sync.settings import SyncPlaces
 
 REPLY_TIMEOUT = 180.0
@@ -125,11 +125,8 @@ def restore(machine: Machine, places: SyncPlaces, source: str, path: str) -> str
             with parent(machine.root, path) as (directory, name):
                 if os.path.lexists(machine.root + path):
                     previous = KeptCopies(machine, places).keep(path, REPLACED)
-                temporary = temporary_name()
-                clone(source, directory, temporary)
-                sync_to_disk(machine.root, [f"{os.path.dirname(path)}/{temporary}"])
-                os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
-            sync_to_disk(machine.root, [path])
+                    sync_to_disk(machine.root, [path])      # the kept copy may be a hard link
+                replace(source, directory, name)
         except OSError as error:
             raise failure("restore", path, error) from None
     return previous

@@ -94,6 +94,17 @@ def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> N
         os.close(copy)
 
 
+def replace(source: str, directory: int, name: str) -> None:
+    """Replace a name with a clone of a file or a link, atomically and durably. Raises OSError."""
+    temporary = temporary_name()
+    clone(source, directory, temporary)
+    if not stat.S_ISLNK(os.lstat(temporary, dir_fd=directory).st_mode):
+        with open(os.open(temporary, _READ_FLAGS, dir_fd=directory), "rb") as file:
+            os.fsync(file.fileno())
+    os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
+    os.fsync(directory)
+
+
 def sync_to_disk(root: str, paths: Iterable[str]) -> None:
     """Sync the given files and their directory entries to disk. Raises OSError.
 

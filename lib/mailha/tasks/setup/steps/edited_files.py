@@ -151,13 +151,7 @@ def _forget(machine: Machine) -> None:
 def _copy(source: str, target: str) -> None:
     """Replace a path with a copy of a file or a link, and flush it to the disk."""
     with _parent(source) as (origin, original), _parent(target) as (directory, name):
-        temporary = safe_paths.temporary_name()
-        safe_paths.clone(f"/proc/self/fd/{origin}/{original}", directory, temporary)
-        if not os.path.islink(source):
-            with open(os.open(temporary, os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)) as file:
-                os.fsync(file.fileno())
-        os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
-        os.fsync(directory)
+        safe_paths.replace(f"/proc/self/fd/{origin}/{original}", directory, name)
 
 
 @contextmanager
