@@ -71,7 +71,7 @@ def copied_at(lab):
 def test_new_spare_proves_the_copy_of_an_old_pair_and_says_so(lab):
     install(lab, ["carol"])
     assert copy_and_prove(lab, "alice").returncode == 0
-    assert "is from mailha 1.4" in words(task(lab, "carol", "spare"))
+    assert "has no list of the folders" in words(task(lab, "carol", "spare"))
 
 
 def test_new_pair_sends_to_an_old_spare_and_says_so(lab):

@@ -37,9 +37,9 @@ from mailha.tasks import description
 from mailha.tasks.description import Description, OmittedFiles
 
 _NO_DESCRIPTION = (
-    "warning: the backup has no description, as with mailha 1.0 and 1.1, so its owners and "
-    "its completeness cannot be verified. Its dumps are loaded; if it was made with "
-    "--stop, --ignore DATABASE uses the files, which are newer"
+    "warning: the backup has no description, so its owners and its completeness cannot be "
+    "verified. Its dumps are loaded; if it was made with --stop, --ignore DATABASE uses the "
+    "files, which are newer"
 )
 
 _NO_PACKAGE_LIST = (

@@ -85,8 +85,9 @@ def show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         _warn_about_gaps(terminal, newest)
         if newest.changed is None:
             terminal.warn(
-                "the newest copy is from mailha 1.4, which can miss a message that moves during "
-                "the copy, and a restore must repair all its folders; upgrade mailha on the pair"
+                "the newest copy has no list of the folders that changed during the transfer. It "
+                "can lack a message that moved then, and a restore must repair all its folders; "
+                "upgrade mailha on the pair"
             )
 
 
