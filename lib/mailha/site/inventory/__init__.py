@@ -12,7 +12,7 @@ docker_storage    where the containers keep their data and their mail queues
 docker_limits     what setup refuses in containers, and `mailha check` reports
 messages          the site's users, and its stored and queued messages
 missing_settings  the settings of mailha.products.programs that the site lacks
-inventory         the packages, units and places combined
+inventory         combines them, and decides which units and directories move with the mail
 survey            which resource runs which unit; the result is mailha.services.contents
 
 May import from mailha.site: docker.

@@ -16,7 +16,7 @@ transfer    the passes of rsync; `changes`, `snapshot` and `mboxes` serve them
 On the spare:
 on_spare    the options that work there
 receiving   the only command that the pair's key can run
-copies      the mirror to which the pair writes, and the finished copies
+copies      the mirror to which the pair writes, the finished copies, and their expiry
 proof       the daily restore test
 serving     the restore on the day when the pair is gone
 """
