@@ -408,3 +408,20 @@ def test_make_uninstalls_only_if_no_resource_runs(machine: BareSandbox) -> None:
         make -s uninstall
         [ ! -e {guard} ]; [ ! -e /run/mailha ]; [ -e /etc/mailha ]; [ ! -e /usr/sbin/mailha ]""")
     assert "'mail' is running on this node" in result.stderr
+
+
+@pytest.mark.weekly
+def test_way_back_in_a_clone_leaves_only_the_units_of_release_1_5(machine) -> None:
+    old = f"/usr/src/{package.RELEASE_1_5}"
+    shell(machine, f"mkdir {old}")
+    machine.run(["tar", "-C", old, "-xf", "-"], timeout=LIMIT, check=True,
+                input=package.sources_of(package.RELEASE_1_5))
+    removal = runbooks.from_document("upgrading.md", "mailha-deferral.service")
+    removal = removal.replace("cd /usr", "cd /tmp/back/usr").replace("systemctl", ":")
+    shell(machine, f"""
+        make -s -C {old}/mailha install COMPILE=no DESTDIR=/tmp/old
+        make -s -C /usr/src/mailha-{VERSION} install COMPILE=no DESTDIR=/tmp/back
+        make -s -C {old}/mailha install COMPILE=no DESTDIR=/tmp/back
+        {removal}
+        find /tmp/back/usr/lib/systemd -type d -empty -delete
+        diff -r /tmp/old/usr/lib/systemd /tmp/back/usr/lib/systemd""")
