@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 from types import SimpleNamespace
@@ -11,13 +12,14 @@ import pytest
 from fake_machine import FakeMachine
 from test_check import status
 
-from mailha.common import errors
+from mailha.common import activity, errors
 from mailha.node import space
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.services.contents import MAILSERVER, MTA, Contents, SiteUnit
 from mailha.site.backup import layout
-from mailha.tasks import needed_databases, saving
+from mailha.steps import progress
+from mailha.tasks import description, needed_databases, saving
 from mailha.tasks.description import Description
 
 ALL = ["mariadb", "postgresql@15-main", "slapd", "redis-server"]
@@ -144,6 +146,22 @@ def test_hung_dump_of_a_cache_is_ended_and_the_copy_continues(tmp_path):
     assert copy._children[0].wait(60) == -signal.SIGTERM and copy.described.dumps[MARIADB]
 
 
+def test_long_dump_shows_how_much_is_done(tmp_path, monkeypatch):
+    monkeypatch.setattr(description, "POLL_BYTES", 2 << 20)
+    script = 'truncate -s 3M "$file"; timeout 60 sh -c "until [ -e seen ]; do sleep 0.01; done"'
+    notes = []
+
+    def listen(text):
+        notes.append(text)
+        if text == "dumping mariadb: 3 MiB written":
+            (tmp_path / "seen").touch()
+
+    with activity.passed_to(listen):
+        Copy(tmp_path, 'touch "$file"', script).dump()
+    assert "dumping mariadb: 3 MiB written" in notes
+    assert notes[-2:] == ["computing the checksum of the dump of mariadb: 2 MiB of 3 MiB", ""]
+
+
 def test_copy_fails_without_the_dump_of_the_mail(tmp_path):
     with pytest.raises(errors.Failed, match="the dump of mariadb failed"):
         Copy(tmp_path, 'touch "$file"', "exit 2").dump()
@@ -167,3 +185,33 @@ def test_abort_is_not_taken_for_a_failed_dump(tmp_path, script, error, words):
     with pytest.raises(error, match=words):
         copy.dump()
     assert not copy.described.failed_dumps
+
+
+@pytest.mark.parametrize(
+    "program, is_at_terminal, is_reported",
+    [("tar", True, True), ("tar", False, False), ("restic", True, False)],
+)
+def test_tar_is_not_silent_at_a_terminal(
+    tmp_path, monkeypatch, program, is_at_terminal, is_reported
+):
+    reports = []
+
+    @contextlib.contextmanager
+    def reported(report, describe):
+        yield
+        reports.append(describe())
+
+    def run_in_scope(argv, observe, **options):
+        (tmp_path / "proc/7").mkdir(parents=True)
+        (tmp_path / "proc/7/io").write_text(f"rchar: {3 << 20}\nwchar: 1\n")
+        backup._children.append(SimpleNamespace(pid=7))
+        return 0
+
+    plan = saving.BackupPlan(Description("bob", 0, [], {}), [], [], [], directory="/")
+    backup = saving.Backup(Machine(str(tmp_path)), plan, lambda line: None)
+    monkeypatch.setattr(backup, "running", contextlib.nullcontext)
+    monkeypatch.setattr(backup, "_run_in_scope", run_in_scope)
+    monkeypatch.setattr(progress, "reported", reported)
+    monkeypatch.setattr(activity, "is_shown", lambda: is_at_terminal)
+    assert backup.run([f"/usr/bin/{program}"]) == 0
+    assert reports == (["tar has read 3 MiB"] if is_reported else [])

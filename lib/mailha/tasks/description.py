@@ -38,6 +38,8 @@ SITE = f"{layout.DIRECTORY}/site.json"
 FORMAT = 1
 MAX_SIZE = 256 << 20
 
+POLL_BYTES = 256 << 20
+
 SAMPLE_SIZE = 200
 """The number of directories of each path whose owners are recorded."""
 
@@ -239,15 +241,18 @@ def _directories(top: str) -> Iterator[tuple[str, os.stat_result]]:
                             pending.append(entry.path)
 
 
-def digest(file: str, poll: Callable[[], object] = lambda: None) -> str:
-    """Return the SHA-256 of a dump. poll: called after each 256 MiB. Raises errors.Failed."""
+def digest(file: str, poll: Callable[[int], object] = lambda count: None) -> str:
+    """Return the SHA-256 of a dump. Raises errors.Failed.
+
+    poll: called after each POLL_BYTES, with the number of bytes read.
+    """
     result = hashlib.sha256()
     try:
         with open(file, "rb") as dump:
             while block := dump.read(1 << 20):
                 result.update(block)
-                if not dump.tell() % (256 << 20):
-                    poll()
+                if not dump.tell() % POLL_BYTES:
+                    poll(dump.tell())
     except OSError as error:
         raise errors.Failed(f"cannot read {file}: {error.strerror}") from None
     return result.hexdigest()

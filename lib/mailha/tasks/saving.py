@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -29,7 +30,7 @@ from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 from mailha.cluster import cib, constraints, pacemaker
 from mailha.cluster.pacemaker import Status
 from mailha.common import activity, errors
-from mailha.node import mounts, systemd
+from mailha.node import mounts, space, systemd
 from mailha.node.commands import ChildResult
 from mailha.node.libc import memory_file
 from mailha.node.machine import Machine
@@ -37,6 +38,7 @@ from mailha.services.contents import Contents
 from mailha.site.backup import dumping, layout, programs
 from mailha.site.backup.layout import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
+from mailha.steps import progress
 from mailha.steps.transitions import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
 from mailha.sync.inotify import IN_OPEN, DirectoryWatcher
@@ -158,6 +160,7 @@ class Backup:
         self._ban_renewed_at: float | None = None
         self._services_have_stopped = False
         self._is_interrupted = False
+        self._running_dump: DatabaseDump | None = None
 
     @property
     def paths(self) -> list[str]:
@@ -180,11 +183,27 @@ class Backup:
             if self._plan.stopped:
                 self._stop_services()
             description.write(self._machine, self._description, self._plan.directory)
-            self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
-            with self._noting_reader():
+            program = os.path.basename(command[0])
+            self._say(f"{self._plan.node}: run {program}")
+            with self._noting_reader(), self._reporting(program):
                 argv = [*command, *self.paths]
                 with activity.hidden():  # the program has the terminal
                     return self._run_in_scope(argv, observe, umask=programs.UMASK, stdout=stdout)
+
+    def _reporting(self, program: str) -> contextlib.AbstractContextManager[None]:
+        """At a terminal, report the progress of tar, which shows none itself.
+
+        The reports are whole lines, because the activity line would mix with tar's messages.
+        """
+        if program != "tar" or not activity.is_shown():
+            return contextlib.nullcontext()
+
+        def describe() -> str:
+            counters = self._machine.files.text(f"/proc/{self._children[-1].pid}/io")
+            read = re.search(r"(?m)^rchar: (\d+)", counters)
+            return f"tar has read {space.format_size(int(read[1]))}" if read else ""
+
+        return progress.reported(self._say, describe)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -205,7 +224,7 @@ class Backup:
         for database in self._plan.databases:
             self._say(f"{self._plan.node}: dump {database.name}")
             try:
-                dumping.dump(machine, database, self.capture, *self._dump_failure(database))
+                self._dump(database, *self._dump_failure(database))
             except dumping.DumpFailed as error:
                 if not only_needed_must_succeed or needed_databases.is_needed(
                     machine, site, database.name
@@ -214,9 +233,34 @@ class Backup:
                 self._description.failed_dumps[database.name] = error.cause
                 self._say(f"warning: the dump of {database.name} failed: {error.cause}")
                 continue
-            self._description.dumps[database.name] = description.digest(
-                self._machine.root + database.file, self._check
-            )
+            self._description.dumps[database.name] = self._digest(database)
+
+    def _dump(self, database: DatabaseDump, outcome: str, remedy: str) -> bytes:
+        """Call dumping.dump(), and show the size of the file meanwhile."""
+        self._running_dump = database
+        try:
+            with activity.doing(f"dumping {database.name}"):
+                return dumping.dump(self._machine, database, self.capture, outcome, remedy)
+        finally:
+            self._running_dump = None
+
+    def _note_dump_size(self) -> None:
+        if database := self._running_dump:
+            with contextlib.suppress(OSError):  # the program has not created the file yet
+                if size := os.path.getsize(self._machine.root + database.file):
+                    activity.note(f"dumping {database.name}: {space.format_size(size)} written")
+
+    def _digest(self, database: DatabaseDump) -> str:
+        file = self._machine.root + database.file
+        text = f"computing the checksum of the dump of {database.name}"
+
+        def poll(count: int) -> None:
+            self._check()
+            total = os.path.getsize(file)
+            activity.note(f"{text}: {space.format_size(count)} of {space.format_size(total)}")
+
+        with activity.doing(text):
+            return description.digest(file, poll)
 
     def _omit_dumped_files(self) -> None:
         """Take the files that the finished dumps replace out of the paths."""
@@ -250,16 +294,21 @@ class Backup:
             "fix the cause, use --stop, or leave that file out with --no-dump PATH. For more "
             f"space, make {os.path.dirname(DIRECTORY)} a symlink to a larger local disk"
         )
-        output = dumping.dump(self._machine, database, self.capture, "no backup was made", remedy)
+        output = self._dump(database, "no backup was made", remedy)
         self.damaged_databases = os.fsdecode(output).split("\0")[:-1]
         if self._machine.files.exists(database.file):
-            file = self._machine.root + database.file
-            self._description.sqlite = description.digest(file, self._check)
+            self._description.sqlite = self._digest(database)
 
     def capture(
         self, command: Sequence[str], environment: Mapping[str, str], stdin: bytes = b""
     ) -> ChildResult:
         """Run a program that reads the site's data, and return its output."""
+        observer = self._observer(command)
+
+        def observe(pid: int) -> None:
+            observer(pid)
+            self._note_dump_size()
+
         with (
             memory_file("stdin") as source,
             memory_file("stdout") as stdout,
@@ -269,7 +318,7 @@ class Backup:
             source.seek(0)
             files = {"stdin": source, "stdout": stdout, "stderr": stderr}
             code = self._run_in_scope(
-                command, self._observer(command), env=environment, cwd="/", umask=0o077, **files
+                command, observe, env=environment, cwd="/", umask=0o077, **files
             )
             stdout.seek(0)
             stderr.seek(0)
