@@ -136,3 +136,20 @@ def test_follower_of_a_task_shows_its_note_in_place_of_empty_reports(monkeypatch
         unit.follow(machine, lines.append)
     assert notes == ["stopping imapd on alice, 40 s", ""]
     assert lines == ([log[0], log[2]] if is_shown else log)
+
+
+def test_line_does_not_mix_with_the_output_of_a_spares_restore():
+    work = """
+import subprocess
+from mailha.tasks.spare import proof
+
+def restore(command, finished=subprocess.CompletedProcess([], 0, stderr=""), **options):
+    be_slow()
+    os.write(1, b"carol: install the packages\\n")
+    return finished
+
+subprocess.run = restore
+be_slow()
+proof.restore("copy", [])
+"""
+    assert f"{ERASE}carol: install the packages\r\n" in Screen(work).finish()

@@ -9,7 +9,7 @@ import sys
 from dataclasses import dataclass, field
 from typing import Iterator, Sequence
 
-from mailha.common import errors
+from mailha.common import activity, errors
 from mailha.node import documents
 from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine, wait_for_lock
@@ -100,9 +100,10 @@ def restore(name: str, ignored: Sequence[str], *options: str) -> None:
     """Run `mailha restore`, and show its output. Raises errors.Failed with its error."""
     command = ["/usr/sbin/mailha", "restore", f"{copies.DIRECTORY}/{name}", "--yes", "--on-spare"]
     command += [*arguments.ignore_options(ignored), *options]
-    result = subprocess.run(
-        command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, errors="replace"
-    )
+    with activity.hidden():  # the restore has the terminal
+        result = subprocess.run(
+            command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, errors="replace"
+        )
     before, prefix, reason = f"\n{result.stderr}".rpartition("\nmailha: ")
     has_failed_with_reason = result.returncode > 0 and prefix != ""
     if has_failed_with_reason:
