@@ -39,7 +39,7 @@ from mailha.peering.peers import AUTHORIZED_KEYS
 from mailha.products.counters import CLIENTS_NOTE
 from mailha.services import contents
 from mailha.site.records import spare
-from mailha.tasks.spare import command, copies, plan, sending, serving
+from mailha.tasks.spare import command, copies, on_pair, plan, sending, serving
 from mailha.tasks.spare.receiving import PAIR, SERVING
 from mailha.tasks.spare.state import State
 
@@ -687,3 +687,15 @@ def test_copy_leaves_its_progress_for_the_terminal_and_prints_none(monkeypatch):
     assert notes == ["3 MiB sent to the spare"]
     assert not pair.alice.read(sending.NOTE)
     assert "MiB" not in words(result)
+
+
+def test_line_of_a_copy_counts_seconds_while_nothing_is_sent(monkeypatch):
+    pair, notes = receiving(), []
+    sending.write_note(pair.alice, "0 MiB sent to the spare")
+    answers, running = [[sending.UNIT]], on_pair.units.running
+    monkeypatch.setattr(
+        on_pair.units, "running", lambda *given: answers.pop() if answers else running(*given)
+    )
+    with activity.passed_to(notes.append):
+        assert pair.run("spare --copy").code == 0
+    assert notes[0] == "0 MiB sent to the spare (0 s)"

@@ -252,7 +252,10 @@ def _copy(machine: Machine, terminal: Terminal, link: sending.SpareLink) -> None
 
     def has_ended() -> bool:
         is_running = bool(units.running(node, [sending.UNIT]))
-        activity.note(machine.files.text(sending.NOTE) if is_running else "")
+        note = machine.files.text(sending.NOTE) if is_running else ""
+        # rsync sends nothing while the spare reads its old version of a large file.
+        seconds = machine.clock.wall() - request_time
+        activity.note(f"{note} ({seconds:.0f} s)" if note else "")
         return not is_running
 
     terminal.line(f"{node.name}: send a copy to {link.settings.host}")
