@@ -72,7 +72,7 @@ def check_folders(machine: Machine, backup: ExtractedBackup) -> list[str]:
     if number is None:
         return []
     if number > 0:
-        return [f"the mail server has opened {number} folders"]
+        return [f"the mail server has opened {number} folder{'s' if number > 1 else ''}"]
     has_indexes = any(counters.directories_in(backup))
     if has_indexes and FOLDERS not in backup.ignored:
         raise errors.Failed(
