@@ -4,9 +4,11 @@
 from __future__ import annotations
 
 import argparse
+import itertools
 import statistics
 import subprocess
-from typing import NamedTuple, Sequence
+from collections import defaultdict
+from typing import Sequence
 
 from commandtime import catalog, pair, report
 from commandtime.catalog import Command
@@ -18,6 +20,7 @@ from failovertime.pairs import NotMeasured
 from failovertime.report import verdict_lines
 from failovertime.sites import SUITE
 from sidebyside import command as benchmark
+from sidebyside import ending
 from twonode.lab import LabError
 from twonode.layer import LayerFailed
 
@@ -32,38 +35,31 @@ LIMIT = 300.0
 """Seconds after which a command is killed."""
 
 
-class Measurement(NamedTuple):
-    """The results of one release."""
+def measure(
+    sites: Sequence[Pair], size: Size, commands: Sequence[Command], runs: int
+) -> list[Results]:
+    """Let the pairs grow to a size, and return the medians of each pair.
 
-    usual: Results
-    tenfold: Results
-    many_files: Results
-
-
-def measure(commit: str, commands: Sequence[Command], runs: int) -> Measurement:
-    """Make a pair with a commit, or with this checkout for "", and time the commands."""
-    benchmark.say(f"{commit or 'this checkout'}: making the pair")
-    with pair.running(commit) as site:
-        usual = _measure_size(site, pair.USUAL, commands, runs)
-        tenfold = _measure_size(site, pair.TENFOLD, commands, runs)
-        many_files = {}
-        if catalog.PUSH in commands:
-            many_files = _measure_size(site, pair.MANY_FILES, [catalog.PUSH, catalog.RSYNC], runs)
-    return Measurement(usual, tenfold, many_files)
-
-
-def _measure_size(site: Pair, size: Size, commands: Sequence[Command], runs: int) -> Results:
-    """The commands take turns, so that a slow minute of the host affects all of them."""
+    The commands and the pairs take turns, so that a slow minute of the host affects all of them.
+    """
     benchmark.say(_describe(size))
-    site.grow(size)
-    timings: dict[Command, list[Timing]] = {command: [] for command in commands}
+    for job in [ending.in_background(site.grow, size) for site in sites]:
+        job.result()
+    timings: dict[tuple[Pair, Command], list[Timing]] = defaultdict(list)
     for _ in range(runs):
-        for command in commands:
-            timing = site.time(command.node, command.line, LIMIT)
-            if timing.code >= 0 and timing.code not in command.codes:
-                raise NotMeasured(f"'{command.line}' exited with {timing.code}: {timing.screen}")
-            timings[command].append(timing)
-    return {command: _median(of_command) for command, of_command in timings.items()}
+        for command, site in itertools.product(commands, sites):
+            timings[site, command].append(_time(site, command))
+    results = []
+    for site in sites:
+        results.append({command: _median(timings[site, command]) for command in commands})
+    return results
+
+
+def _time(site: Pair, command: Command) -> Timing:
+    timing = site.time(command.node, command.line, LIMIT)
+    if timing.code >= 0 and timing.code not in command.codes:
+        raise NotMeasured(f"'{command.line}' exited with {timing.code}: {timing.screen}")
+    return timing
 
 
 def _median(timings: list[Timing]) -> Timing:
@@ -89,15 +85,24 @@ def run(options: argparse.Namespace) -> int:
     commands = [row for row in catalog.ALL if any(word in row.line for word in words)]
     if not commands:
         raise NotMeasured("no command contains that text")
-    earlier = Measurement({}, {}, {})
-    if options.against:
-        earlier = measure(options.against, commands, options.runs)
-    present = measure("", commands, options.runs)
-    sizes = (pair.USUAL, pair.TENFOLD, pair.MANY_FILES)
-    for size, results, before in zip(sizes, present, earlier):
-        if results:
-            print(f"\n{_describe(size)}; medians\n\n{report.render(results, before)}")
-    verdicts = report.verdicts(*present, earlier=earlier.usual)
+    commands_by_size = {pair.USUAL: commands, pair.TENFOLD: commands}
+    if catalog.PUSH in commands:
+        commands_by_size[pair.MANY_FILES] = [catalog.PUSH, catalog.RSYNC]
+    commits = ["", options.against] if options.against else [""]
+    present: dict[Size, Results] = defaultdict(dict)
+    earlier: dict[Size, Results] = defaultdict(dict)
+    benchmark.say("building the pairs" if options.against else "building the pair")
+    with pair.running(commits) as sites:
+        for size, of_size in commands_by_size.items():
+            results = measure(sites, size, of_size, options.runs)
+            present[size] = results[0]
+            if options.against:
+                earlier[size] = results[1]
+            table = report.render(present[size], earlier[size])
+            print(f"\n{_describe(size)}; medians\n\n{table}", flush=True)
+    verdicts = report.verdicts(
+        present[pair.USUAL], present[pair.TENFOLD], present[pair.MANY_FILES], earlier[pair.USUAL]
+    )
     print(f"\n{verdict_lines(verdicts)}")
     return 0 if all(verdicts.values()) else 1
 
@@ -115,7 +120,7 @@ def main() -> int:
     parser.add_argument(
         "--against",
         metavar="COMMIT",
-        help="first measure a pair with this commit; check and switchover must take half its time",
+        help="also measure a pair with this commit; check and switchover must take half its time",
     )
     parser.add_argument(
         "--only",

@@ -9,7 +9,7 @@ import os
 import shlex
 import time
 from pathlib import Path
-from typing import Iterator, NamedTuple
+from typing import Iterator, NamedTuple, Sequence
 
 from commandtime import meter
 from commandtime.meter import Timing
@@ -18,6 +18,7 @@ from failovertime.pairs import TIMEOUT
 from failovertime.sites import SUITE
 from mailserver import pairs, sites
 from mailserver.pairs import SETUP, sh
+from sidebyside import ending
 from twonode import package
 from twonode.lab import Lab
 
@@ -142,22 +143,30 @@ class Pair:
 
 
 @contextlib.contextmanager
-def running(commit: str) -> Iterator[Pair]:
-    """Make the pair, and remove it at the end. commit: of mailha; "" for this checkout."""
-    lab = pairs.machines(f"bc{os.getpid()}", sites.FOR_TOWN, 1024, suite=SUITE)
-    try:
-        lab.up(wait=False)
-        for node in (ACTIVE, STANDBY):
-            sh(lab, node, "until systemctl start basic.target; do sleep 1; done")
-            lab.copy_in(node, _METER, Path(meter.__file__).read_bytes())
-            if commit:
-                lab.install(node, package.ensure(SUITE, commit=commit))
-        pairs.build(lab, sites.SHOP, _ANSWERS)
-        sh(lab, ACTIVE, SETUP)
-        key = lab.execute(ACTIVE, ["sh", "-ec", _ROOT_KEY], timeout=TIMEOUT).stdout
-        sh(lab, STANDBY, f"printf %s {shlex.quote(key)} >>/root/.ssh/authorized_keys")
-        for node in (ACTIVE, STANDBY):  # its runs would compete with the commands
-            sh(lab, node, "systemctl mask --runtime --now mailha-watch.service")
-        yield Pair(lab)
-    finally:
-        lab.down()
+def running(commits: Sequence[str]) -> Iterator[list[Pair]]:
+    """Make a pair for each commit of mailha, and remove them at the end. "" is this checkout."""
+    packages = [package.ensure(SUITE, commit=commit) if commit else None for commit in commits]
+    with contextlib.ExitStack() as cleanup:
+        labs = []
+        for number in range(len(commits)):
+            lab = pairs.machines(f"bc{number}{os.getpid()}", sites.FOR_TOWN, 1024, suite=SUITE)
+            cleanup.callback(lab.down)
+            lab.up(wait=False)
+            labs.append(lab)
+        for job in [ending.in_background(_build, lab, deb) for lab, deb in zip(labs, packages)]:
+            job.result()
+        yield [Pair(lab) for lab in labs]
+
+
+def _build(lab: Lab, other_release: Path | None) -> None:
+    for node in (ACTIVE, STANDBY):
+        sh(lab, node, "until systemctl start basic.target; do sleep 1; done")
+        lab.copy_in(node, _METER, Path(meter.__file__).read_bytes())
+        if other_release:
+            lab.install(node, other_release)
+    pairs.build(lab, sites.SHOP, _ANSWERS)
+    sh(lab, ACTIVE, SETUP)
+    key = lab.execute(ACTIVE, ["sh", "-ec", _ROOT_KEY], timeout=TIMEOUT).stdout
+    sh(lab, STANDBY, f"printf %s {shlex.quote(key)} >>/root/.ssh/authorized_keys")
+    for node in (ACTIVE, STANDBY):  # its runs would compete with the commands
+        sh(lab, node, "systemctl mask --runtime --now mailha-watch.service")

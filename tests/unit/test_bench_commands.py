@@ -28,7 +28,10 @@ class SteadyPair:
 
 
 def test_each_target_is_judged_against_its_own_measure(monkeypatch, capsys):
-    monkeypatch.setattr(pair, "running", lambda commit: contextlib.nullcontext(SteadyPair(commit)))
+    def running(commits):
+        return contextlib.nullcontext([SteadyPair(commit) for commit in commits])
+
+    monkeypatch.setattr(pair, "running", running)
     assert cli.run(argparse.Namespace(only=None, against="abc", runs=2)) == 1
     lines = capsys.readouterr().out.splitlines()
     assert [line for line in lines if line.startswith("MISSED")] == [
