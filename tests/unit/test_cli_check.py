@@ -425,6 +425,15 @@ def test_nodes_can_be_compared_without_a_cluster(node, tmp_path):
     assert "[no-cluster]" in output.out and "[version-differs]" in output.out
 
 
+@pytest.mark.parametrize("state", ["inactive", "failed"])
+def test_stopped_pacemaker_is_reported_without_waiting_for_it(node, state):
+    node.children.answer(QUERY, code=102, stderr=b"Could not connect")
+    node.systemd.add("pacemaker.service", FakeUnit(active=state))
+    begin = node.clock.monotonic()
+    assert "[no-cluster]" in call(node, "check").out
+    assert node.clock.monotonic() - begin < 1
+
+
 def test_same_mount_in_another_namespace_is_not_reported(node):
     for process, mount_point in ((77, "/var/lib/cyrus"), (88, "/old")):
         node.files.links[f"/proc/{process}/ns/mnt"] = f"mnt:[{process}]"

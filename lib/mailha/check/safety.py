@@ -109,7 +109,7 @@ def local_facts(machine: Machine) -> Facts:
 
 def _inspect(machine: Machine) -> Inspection:
     try:
-        cib = read(machine, QUERY_TIMEOUT)
+        cib = _read_unless_stopped(machine, QUERY_TIMEOUT)
         name = pacemaker.own_name(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
         here = rules.begin(machine, None, os.uname().nodename.partition(".")[0])
@@ -155,7 +155,7 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool,
     """
     timeout = QUERY_TIMEOUT if login else NAGIOS_QUERY_TIMEOUT
     try:
-        cib = read(machine, 2 * timeout)
+        cib = _read_unless_stopped(machine, 2 * timeout)
     except CibUnreadable:
         if is_pacemaker_active(machine):
             raise
@@ -219,6 +219,12 @@ def is_pacemaker_active(machine: Machine) -> bool:
     """Return True if Pacemaker should answer. Its unit stays active after a crash of Corosync."""
     return _unit_state(machine, PACEMAKER) == "active" \
         and _unit_state(machine, COROSYNC) != "failed"
+
+
+def _read_unless_stopped(machine: Machine, timeout: float) -> Cib:
+    """Like cib.read(), but do not wait for a Pacemaker that is not running."""
+    return read(machine, timeout,
+                lambda: _unit_state(machine, PACEMAKER) not in ("inactive", "failed"))
 
 
 def _unit_state(machine: Machine, unit: str) -> str:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import copy
 import re
-from typing import Iterable, Iterator
+from typing import Callable, Iterable, Iterator
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
@@ -58,7 +58,7 @@ class CibUnreadable(errors.Failed):
     """Pacemaker returned no configuration, or an invalid one."""
 
 
-def read(machine: Machine, timeout: float) -> Cib:
+def read(machine: Machine, timeout: float, may_answer: Callable[[], bool] = lambda: True) -> Cib:
     """Return the configuration. Retry for up to timeout seconds.
 
     The local copy is read (``cibadmin --local``), which needs neither quorum nor a designated
@@ -68,6 +68,8 @@ def read(machine: Machine, timeout: float) -> Cib:
 
     An attempt can fail because pacemaker-based is starting, or is busy writing to a slow disk. Each
     attempt gets only about a third of the time, so that a hung cibadmin leaves time for a retry.
+
+    may_answer: called after a failed attempt. If it returns False, there is no retry.
 
     Raises CibUnreadable with the reason why the last attempt failed.
     """
@@ -87,7 +89,7 @@ def read(machine: Machine, timeout: float) -> Cib:
             return parse(data)
         except errors.MailhaError as error:
             remaining = deadline - machine.clock.monotonic()
-            if remaining <= pause:
+            if remaining <= pause or not may_answer():
                 raise CibUnreadable(
                     f"cannot read the local CIB: {error.reason}",
                     remedy=error.remedy or "check that pacemaker-based is running on this node"
