@@ -15,6 +15,7 @@ import pytest
 from proving import BMCS, DATABASE, DEFAULTS, NODES
 from test_fence_ipmi import Bmc, assert_proven
 
+import mailha
 from runner import workspace
 from twonode import image
 from twonode.bare import BareSandbox
@@ -227,4 +228,6 @@ def test_standalone_programs_use_the_python_that_has_installed_them(host, case):
         copy_installation(directory, sandbox)
         require_proof(sandbox, directory / "env/bin/pacemaker-prove")
         assert "pacemaker-why" in run(sandbox, directory / "env/bin/pacemaker-why", "--help")
+        version = run(sandbox, directory / "env/bin/pacemaker-prove", "--version")
+        assert version.split() == ["pacemaker-prove", mailha.__version__]
     assert str(directory) in (directory / "env/bin/pacemaker-prove").read_text().splitlines()[0]
