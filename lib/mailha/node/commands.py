@@ -290,7 +290,7 @@ def _start_error(command: Sequence[str], error: Exception) -> ChildFailed:
     if number in (errno.ENOENT, errno.EACCES, errno.ENOEXEC, errno.ENOTDIR, errno.ELOOP):
         return ChildMissing(f"cannot execute {command[0] if command else ''!r}: {text}",
                             command=command, errno=number,
-                            remedy="install it, or put it in a directory in PATH")
+                            remedy="install its package")
     remedies = {errno.EAGAIN: "too many processes: raise the limit or find what starts them",
                 errno.ENOMEM: "out of memory: find the process that is using it up",
                 errno.EMFILE: "too many open files: raise the limit"}
