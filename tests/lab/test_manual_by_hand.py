@@ -150,7 +150,7 @@ def test_kopano(image):
                 assert re.search(r"(?m)^0 of \d+ files were changed", again)
             assert sh(lab, "bob", "systemctl is-active kopano-search") == "active"
         eventually(lambda: has_old_mail(lab, user.login, user.password))
-        message_arrives(lab, "after", *account, ADDRESS)
+        eventually(lambda: message_arrives(lab, "after", *account, ADDRESS))
 
 
 def test_bluemind_5(image):
@@ -175,7 +175,7 @@ def test_bluemind_5(image):
         with followed(lab, "BlueMind 5", "pcs", values, mailbox):
             assert findings(lab) == {}
         eventually(lambda: has_old_mail(lab, user.email, user.password))
-        message_arrives(lab, "after", *account)
+        eventually(lambda: message_arrives(lab, "after", *account))
 
 
 @pytest.mark.parametrize("tool", ["pcs", "crmsh"])
