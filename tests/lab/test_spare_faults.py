@@ -20,6 +20,7 @@ from second_site import (
     finished_copies,
     join_and_run,
 )
+from test_journey_previous import PREVIOUS_RELEASE
 from twonode import package
 from waiting import wait_for
 from whole_sites import sh, site, subjects, succeeds, words
@@ -31,6 +32,8 @@ RELEASE_1_4 = "abb292e4"
 ANNA, BERT = "anna@office.example", "bert@office.example"
 
 PAIR = ("alice", "bob")
+
+NO_LIST = "has no list of the folders"
 
 BREAK_DUMP = """mariadb webmail -e '
 CREATE TABLE gone (name text); CREATE VIEW broken AS SELECT * FROM gone; DROP TABLE gone'"""
@@ -68,20 +71,26 @@ def copied_at(lab):
     return json.loads(task(lab, "alice", "status", "--json").stdout)["spare"]["time"]
 
 
-def test_new_spare_proves_the_copy_of_an_old_pair_and_says_so(lab):
+def test_new_spare_proves_a_copy_of_1_4_and_says_what_it_lacks(lab):
+    install(lab, NODES, PREVIOUS_RELEASE)
     install(lab, ["carol"])
+    succeed(lab, "carol", "spare", "--prove")
+    assert NO_LIST in words(task(lab, "carol", "spare"))
+
+
+def test_previous_release_sends_to_a_new_spare(lab):
     assert copy_and_prove(lab, "alice").returncode == 0
-    assert "has no list of the folders" in words(task(lab, "carol", "spare"))
+    assert NO_LIST not in words(task(lab, "carol", "spare"))
 
 
-def test_new_pair_sends_to_an_old_spare_and_says_so(lab):
-    install(lab, ["carol"], RELEASE_1_4)
+def test_new_pair_sends_to_a_spare_of_the_previous_release_and_says_so(lab):
+    install(lab, ["carol"], PREVIOUS_RELEASE)
     install(lab, PAIR)
     assert copy_and_prove(lab, "alice").returncode == 0
-    assert f"the spare {SPARE} has mailha 1.4" in status(lab)
+    assert "unlike the pair" in status(lab)
     install(lab, ["carol"])
     assert copy_and_prove(lab, "alice").returncode == 0
-    assert "has mailha 1.4" not in status(lab)
+    assert "unlike the pair" not in status(lab)
 
 
 def test_failed_dump_ends_the_copies_only_if_the_mail_needs_that_database(lab):
