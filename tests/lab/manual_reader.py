@@ -51,6 +51,7 @@ class Reader:
         self._lab = lab
         self._values = {**_common_values(lab.plan), **values}
         self._watch = watch
+        self._previous = ""
         shipped = dict(re.findall(r"(?m)^([\w-]+): (.*)$", SHIPPED.read_text()))
         self._words = {}
         for name, value in self._values.items():
@@ -67,6 +68,7 @@ class Reader:
             )
             print(f"{time.strftime('%T')} {node}# {text}", flush=True)
             self._do(node, text)
+            self._previous = text
 
     def type(self, node, text):
         """Run a command in a terminal, agree to each question, and return the screen."""
@@ -113,11 +115,20 @@ class Reader:
         elif text.startswith(("corosync-cfgtool", "pcs cluster cib ", "cibadmin --query")):
             lab.wait_online(LONG)
             assert "disconnected" not in self.type(node, text)
+        elif "cluster.pcs.sh" in text:
+            self._interrupt_and_repeat(node, text)
         elif text.startswith(("mailha drill", "mailha check")):
             self.wait_for_takeover(node)
             self.type(node, text)
         else:
             self.type(node, text)
+
+    def _interrupt_and_repeat(self, node, script):
+        """End the script after its first resource, and repeat both commands, as the page says."""
+        until_first = "until grep -q '<primitive' cluster/draft.xml; do sleep 0.1; done"
+        self.type(node, f"set -m; {script} & {until_first}; kill -- -$!; ! wait $!")
+        self.type(node, self._previous)
+        self.type(node, script)
 
     def _edit(self, path, settings):
         """Change the line of each setting, which the file must have."""
