@@ -16,9 +16,11 @@ import shutil
 import time
 from pathlib import Path
 from typing import NamedTuple
+from unittest import mock
 from xml.etree import ElementTree
 
 import pytest
+from configurations import configuration as cib_with
 from test_stored_formats import assert_runs_and_stops, run_units
 
 from mailha.agent import loading
@@ -26,23 +28,26 @@ from mailha.agent.declaration import Call
 from mailha.alerts import records as alerts
 from mailha.check.needs.sudo import SudoAccount
 from mailha.cluster import cib, stonith
+from mailha.common import errors
 from mailha.flow import result as probe
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.peering import peers
-from mailha.services import contents, guards, records, release
+from mailha.services import contents, guards, partial, records, release
 from mailha.services.clients import LIST_NAME, connections
+from mailha.site.addresses import closed_ports
 from mailha.site.model import model
 from mailha.site.records import history, schedule, spare, watch_settings
 from mailha.status import comparison
 from mailha.steps.packages import NodeSoftware
-from mailha.sync import accounts, generation, settings
+from mailha.sync import accounts, deferral, generation, outdated, sent_mark, settings
 from mailha.sync.empty_copies import EmptyCopy
 from mailha.sync.kept import KeptCopies
 from mailha.sync.manifest import Manifest
 from mailha.sync.pause import Pause
 from mailha.sync.places import SyncPlaces
 from mailha.tasks import description, unit
+from mailha.tasks.restore import isolation
 from mailha.tasks.restore import record as restore_record
 from mailha.tasks.setup.migration_plan import MigrationPlan
 from mailha.tasks.spare import copies, proof, receiving, serving
@@ -55,6 +60,9 @@ FILES = sorted(
 PLAN = "/var/lib/mailha/setup/plan.json"
 KOPANO_DATA = "/srv/mail/lib/kopano"
 SYNC = SyncPlaces("config")
+SYNC_RESOURCE = """<primitive id="config" class="ocf" provider="mailha" type="config-sync">
+<instance_attributes id="a"><nvpair id="b" name="generation_dir" value="/data"/>
+</instance_attributes></primitive>"""
 TIMEOUT = 60.0
 
 READERS = {}
@@ -150,6 +158,28 @@ def settings_of_watch(stored):
     for line in stored.file.read_text().splitlines()[1:]:
         name, _, value = line.partition(": ")
         assert getattr(read, name.replace("-", "_")) == value
+
+
+def ports_in(stored):
+    lines = [line.split() for line in stored.file.read_text().splitlines() if line[0] != "#"]
+    return {port: clients for port, *clients in lines}
+
+
+@reads("/etc/mailha/closed-ports")
+def list_of_closed_ports(stored):
+    assert closed_ports.parse(stored.file.read_text()) == ports_in(stored)
+    assert closed_ports.listed(stored.machine) == set(map(int, ports_in(stored).keys() - {"*"}))
+    assert "iifname" not in closed_ports.table(stored.machine, []), "it is for all interfaces"
+
+
+@reads("/var/lib/mailha/closed-ports")
+def last_good_list_of_closed_ports(stored):
+    """The list next to this copy has the same text. The copy replaces it after a typo."""
+    good = closed_ports.table(stored.machine, [])
+    stored.machine.files.write_atomic(closed_ports.FILE, b"typo\n")
+    with mock.patch.object(closed_ports, "_apply") as apply, pytest.raises(errors.Failed):
+        closed_ports.load(stored.machine, [])
+    apply.assert_called_once_with(stored.machine, good)
 
 
 @reads(PLAN)
@@ -278,6 +308,13 @@ def active_group(stored):
     assert_whole(expected, records.read(stored.machine, stored.file.name))
 
 
+@reads("/run/mailha/partial/*")
+def missing_services(stored):
+    (tried_at, _), (mail, _), *missing = stored.fields
+    expected = {"tried_at": float(tried_at), "defers": mail == "defer", "missing": dict(missing)}
+    assert_whole(expected, partial.read(stored.machine, stored.file.name))
+
+
 @reads("/etc/systemd/system/*.d/zz-mailha.conf")
 def guard(stored):
     owner = guards.owner(stored.machine, stored.file.parent.name.removesuffix(".d"))
@@ -381,6 +418,28 @@ def generation_on_the_disk(stored):
     assert number == last + 1
 
 
+@reads("/data/.mailha-sync-generation.sent-config")
+def mark_on_the_disk(stored):
+    fields = dict(stored.fields)
+    number, revision = int(fields["generation"]), int(fields["sent"].removeprefix("revision "))
+    running = cib.parse(cib_with(resources=SYNC_RESOURCE))
+    resource = cib.find(running, SYNC.resource)
+    for own in (revision - 1, revision):
+        with mock.patch.object(sent_mark, "Manifest", return_value=mock.Mock(revision=own)):
+            is_proved = sent_mark.proves_current(stored.machine, running, resource, number, TIMEOUT)
+        assert is_proved == (own == revision)
+
+
+@reads("/var/lib/mailha/sync/config/outdated")
+def outdated_configuration(stored):
+    assert_whole(stored.members, outdated.read(stored.machine, SYNC))
+
+
+@reads("/run/mailha/deferral/resources/*")
+def request_of_deferral(stored):
+    assert deferral.requesters(stored.machine) == [stored.file.name]
+
+
 @reads("/var/lib/mailha-site/accounts")
 def exported_accounts(stored):
     read = accounts._parse(stored.machine.files.text(accounts.FILE))
@@ -424,6 +483,14 @@ def mark_of_serving(stored):
 @reads("/var/lib/mailha/restore/record.json")
 def record_of_restore(stored):
     assert_whole(stored.members, restore_record.read(str(stored.file.parent)))
+
+
+@reads("/var/lib/mailha/restore/unrepaired")
+@reads("/etc/systemd/system/*.d/zz-mailha-repair.conf")
+def hold_of_the_jobs(stored):
+    with mock.patch.object(isolation.units, "reload"):
+        isolation.release_jobs(stored.machine)
+    assert not stored.file.exists()
 
 
 # Records that are one dataclass
