@@ -167,7 +167,7 @@ class FakeFiles:
         return self.times.get(path) if path in self.content else None
 
     def is_locked(self, path: str) -> bool:
-        return path in self.locked_by_others
+        return path in self.locked or path in self.locked_by_others
 
     def link(self, path: str) -> str:
         return self.links.get(path, "")

@@ -142,6 +142,18 @@ def test_a_lock_is_seen_while_another_process_holds_it(tmp_path: Path) -> None:
     assert not files.is_locked("/lock")
 
 
+TRY = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+
+
+def test_holder_sees_its_own_lock_and_keeps_it(tmp_path):
+    files = Files(str(tmp_path))
+    with files.lock("/lock"):
+        assert files.is_locked("/lock")
+        other = [sys.executable, "-ISc", TRY, tmp_path / "lock"]
+        assert b"BlockingIOError" in subprocess.run(other, capture_output=True).stderr
+    assert not files.is_locked("/lock")
+
+
 def test_written_file_survives_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = SyncedDisk(monkeypatch, tmp_path)
     for data in (b"first", b"second"):

@@ -76,7 +76,10 @@ def test_success_of_one_server_does_not_hide_the_failed_backup_of_its_buddy():
         (one, "", ""),
     ]:
         machine.clock.sleep(60)
-        recorder.record(failure)
+        with recorder.running():
+            machine.files.times[history.BACKUP_LOCK] = machine.clock.wall()
+            machine.clock.sleep(60)
+            recorder.record(failure)
         assert history.read(machine).backup.failure == shown
 
 

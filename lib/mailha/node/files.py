@@ -39,6 +39,7 @@ class Files:
 
     def __init__(self, root: str = "") -> None:
         self._root = root
+        self._own_locks: dict[str, FileLock] = {}
 
     @property
     def root(self) -> str:
@@ -175,10 +176,13 @@ class Files:
                 raise failure("create directory", directory, error) from None
 
     def is_locked(self, path: str) -> bool:
-        """Return True if another process holds an fcntl lock on the file.
+        """Return True if this or another process holds an fcntl lock on the file.
 
         Raises errors.Failed if that cannot be determined.
         """
+        own = self._own_locks.get(path)
+        if own and own.is_held():
+            return True  # lock_holder() would not see this lock, and would release it
         try:
             return lock_holder(self._root + path) is not None
         except OSError as error:
@@ -206,7 +210,8 @@ class Files:
             if error.errno in (errno.EAGAIN, errno.EACCES):
                 return None
             raise failure("lock", path, error) from None
-        return FileLock(descriptor)
+        lock = self._own_locks[path] = FileLock(descriptor)
+        return lock
 
 
 class FileLock:
@@ -221,9 +226,13 @@ class FileLock:
     def __exit__(self, *exception: object) -> None:
         self.release()
 
+    def is_held(self) -> bool:
+        """Return True until the lock is released."""
+        return self._descriptor >= 0
+
     def release(self) -> None:
         """Release the lock. A second call does nothing."""
-        if self._descriptor >= 0:
+        if self.is_held():
             os.close(self._descriptor)
             self._descriptor = -1
 
