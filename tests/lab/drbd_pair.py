@@ -4,10 +4,13 @@
 from __future__ import annotations
 
 import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from xml.etree import ElementTree
 
 import dovecot_site
 from bare_machines import let_in, machines, set_up_unattended
+from mailha.steps.state import COMMITTED
 from mailserver.recipe import DOVECOT
 from mirrored import LONG_PAUSE, LONG_TIMEOUT, disable_throttling, query
 from twonode.kernels import Kernels
@@ -62,6 +65,31 @@ def slow_down_operations(lab):
     wait_for("the new monitors", lambda: "S_IDLE" in query(
         lab, "alice", "crmadmin --status $(crmadmin --quiet --dc_lookup) 2>&1"),
         timeout=LONG_TIMEOUT, max_pause=LONG_PAUSE)
+
+
+@contextlib.contextmanager
+def slow_operations(lab):
+    """Slow the operations down as soon as the setup within this block has loaded them.
+
+    On a slow host, the usual monitors time out before the site's first start has ended.
+    """
+    has_ended = threading.Event()
+    loaded = f"test -e {COMMITTED} && cibadmin --query --scope resources | grep -w group"
+
+    def slow_down_when_loaded():
+        while not query(lab, "alice", loaded):
+            if has_ended.wait(LONG_PAUSE) and not query(lab, "alice", loaded):
+                return
+        disable_throttling(lab)
+        slow_down_operations(lab)
+
+    with ThreadPoolExecutor(1) as pool:
+        job = pool.submit(slow_down_when_loaded)
+        try:
+            yield
+        finally:
+            has_ended.set()
+        job.result()
 
 
 def shows(lab, node, script, text):

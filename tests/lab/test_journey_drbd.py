@@ -16,14 +16,13 @@ import tutorial
 from alert_relay import AlertRelay
 from bare_machines import booted, install_again, wait_for_end_of_fencing
 from dovecot_site import PASSWORD
-from drbd_pair import USER, VOLUME, file_system, shows, single_server, slow_down_operations, volumes
+from drbd_pair import USER, VOLUME, file_system, shows, single_server, slow_operations, volumes
 from journeys import messages_to, reboot_active_node, repeat_until_success, succeed, switch_over
 from ledger import book
 from mailha.cluster.drbd_handler import POWERED_OFF
 from mailha.cluster.drbd_rules import FENCING_TIMEOUT
 from mailha.products.counters import MIN_UID_GAP
-from mirrored import (LONG_PAUSE, LONG_TIMEOUT, active, disable_throttling, other, replace, task,
-                      wait_for_both_copies)
+from mirrored import LONG_PAUSE, LONG_TIMEOUT, active, other, replace, task, wait_for_both_copies
 from newer_packages import add_repository, boots, finish, packages, publish
 from tutorial_reader import CREATE_TEST_MAILBOX, Reader
 from waiting import wait_for
@@ -75,10 +74,9 @@ def test_setup_of_the_tutorial_creates_a_mirrored_pair(lab, reader):
     assert "This machine is reset now" in before_reset.stdout
     wait_for("alice after the reset", lambda: booted(lab, "alice"), timeout=LONG_TIMEOUT,
              max_pause=LONG_PAUSE)
-    result = reader.run(SETUP_AFTER_RESET)
+    with slow_operations(lab):
+        result = reader.run(SETUP_AFTER_RESET)
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in words(result)
-    disable_throttling(lab)
-    slow_down_operations(lab)
 
 
 def test_drill_of_the_tutorial_ends_with_a_green_status(lab, reader):

@@ -9,11 +9,11 @@ from __future__ import annotations
 import dovecot_site
 import pytest
 from bare_machines import let_in, machines, set_up_unattended
-from drbd_pair import shows, slow_down_operations
+from drbd_pair import shows, slow_operations
 from iscsi import San
 from journeys import messages_to, reboot_active_node, succeed, switch_over
 from mailserver.recipe import DOVECOT
-from mirrored import LONG_PAUSE, LONG_TIMEOUT, active, disable_throttling, other, task
+from mirrored import LONG_PAUSE, LONG_TIMEOUT, active, other, task
 from runbooks import from_document
 from san_faults import ride_out_outage
 from twonode.plan import LAN
@@ -71,10 +71,9 @@ def test_setup_refuses_a_single_path(lab):
 
 
 def test_setup_creates_the_pair(lab):
-    result = set_up_unattended(lab, disk=DISKS)
+    with slow_operations(lab):
+        result = set_up_unattended(lab, disk=DISKS)
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
-    disable_throttling(lab)
-    slow_down_operations(lab)
 
 
 def test_clean_reboot_loses_no_message(lab, traffic):

@@ -12,7 +12,7 @@ import pytest
 import runbooks
 from bare_machines import wait_for_end_of_fencing
 from dovecot_site import PASSWORD
-from drbd_pair import USER, set_up, shows, single_server, slow_down_operations
+from drbd_pair import USER, set_up, shows, single_server, slow_operations
 from journeys import messages_to, succeed
 from mirrored import LONG_TIMEOUT, active, other, query, task, wait_for_both_copies
 from waiting import wait_for
@@ -44,8 +44,8 @@ while True:
 @pytest.fixture(scope="module")
 def lab(image):
     with single_server() as lab:
-        set_up(lab)
-        slow_down_operations(lab)
+        with slow_operations(lab):
+            set_up(lab)
         yield lab
 
 

@@ -10,7 +10,7 @@ import re
 
 import pytest
 from dovecot_site import PASSWORD
-from drbd_pair import USER, set_up, single_server, slow_down_operations
+from drbd_pair import USER, set_up, single_server, slow_operations
 from journeys import messages_to, repeat_until_success, succeed, switch_over
 from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
 from mirrored import LONG_TIMEOUT, other, wait_for_both_copies
@@ -28,8 +28,8 @@ def lab(image):
     with single_server() as lab:
         for node in lab.plan.nodes:
             lab.install(node, package.ensure(lab.plan.suite, commit=PREVIOUS_RELEASE))
-        set_up(lab)
-        slow_down_operations(lab)
+        with slow_operations(lab):
+            set_up(lab)
         yield lab
 
 

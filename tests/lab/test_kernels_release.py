@@ -7,7 +7,7 @@ The kernel belongs to the lab, so it stays the same. Each test builds on those b
 import dovecot_site
 import pytest
 from dovecot_site import PASSWORD
-from drbd_pair import USER, set_up, single_server, slow_down_operations
+from drbd_pair import USER, set_up, single_server, slow_operations
 from journeys import messages_to, succeed
 from mailserver import next_release
 from mirrored import wait_for_both_copies
@@ -65,8 +65,8 @@ def versions(lab, package):
 
 
 def test_setup_creates_the_pair_on_the_old_release(lab):
-    set_up(lab, "test-mailbox: bert@town.example", f"test-password: {PASSWORD}")
-    slow_down_operations(lab)
+    with slow_operations(lab):
+        set_up(lab, "test-mailbox: bert@town.example", f"test-password: {PASSWORD}")
     assert wait_for_both_copies(lab) == "alice"
 
 
