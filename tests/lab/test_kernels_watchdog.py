@@ -12,8 +12,9 @@ import pytest
 
 import dovecot_site
 from bare_machines import booted, let_in, machines, set_up_unattended
+from drbd_pair import slow_operations
 from mailserver.recipe import DOVECOT
-from mirrored import LONG_TIMEOUT, active, disable_throttling, other, query, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, active, other, query, wait_for_both_copies
 from rented_pair import WITH_COMMAND, provider_of
 from test_kernels_dovecot import traffic  # noqa: F401 (a fixture)
 from twonode.kernels import Kernels
@@ -55,10 +56,10 @@ def rented(image):
         assert "bob in time" in words(call("softdog: yes"))
         wait_for("alice after the reset", lambda: query(lab, "alice", BOOT).strip() not in (
             "", before) and booted(lab, "alice"), timeout=LONG_TIMEOUT)
-        result = call()
+        with slow_operations(lab):
+            result = call()
         assert result.returncode == 0 \
             and "Dovecot is running in the cluster, on alice" in result.stdout
-        disable_throttling(lab)
         yield lab, provider
 
 
