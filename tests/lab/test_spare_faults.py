@@ -87,10 +87,10 @@ def test_new_pair_sends_to_a_spare_of_the_previous_release_and_says_so(lab):
     install(lab, ["carol"], PREVIOUS_RELEASE)
     install(lab, PAIR)
     assert copy_and_prove(lab, "alice").returncode == 0
-    assert "unlike the pair" in status(lab)
+    assert f"the spare {SPARE} has mailha 1.5" in status(lab)
     install(lab, ["carol"])
     assert copy_and_prove(lab, "alice").returncode == 0
-    assert "unlike the pair" not in status(lab)
+    assert "has mailha 1.5" not in status(lab)
 
 
 def test_failed_dump_ends_the_copies_only_if_the_mail_needs_that_database(lab):
