@@ -44,11 +44,26 @@ class Process:
 
 
 class PairFiles(Files):
-    """Real files below a temporary directory. devices: the numbers of block devices, by path."""
+    """Real files below a temporary directory.
+
+    devices: the numbers of block devices, by path.
+    locks: the locks that the running processes have taken, oldest first.
+    """
 
     def __init__(self, root):
         super().__init__(root)
-        self.devices = {}
+        self.devices, self.locks = {}, []
+
+    def lock(self, path):
+        lock = super().lock(path)
+        if lock:
+            self.locks.append(lock)
+        return lock
+
+    def release_locks(self, *, keep):
+        """Release all but the oldest locks, as the kernel does when their process ends."""
+        while len(self.locks) > keep:
+            self.locks.pop().release()
 
     def put(self, path, data):
         self.make_directory(os.path.dirname(path))
@@ -219,8 +234,10 @@ class PairMachine(FakeMachine):
             sys.stdin = io.TextIOWrapper(io.BytesIO(os.fsencode(stdin)), encoding="utf-8")
             self.pair.processes.append(Process(self))
             stack.callback(self.pair.processes.pop)
+            held_by_others = len(self.files.locks)
             with contextlib.suppress(Killed):
                 yield
+            self.files.release_locks(keep=held_by_others)
             if self.pair.processes[-1].is_dead and self.is_up:
                 for unit in self.pair.processes[-1].units:
                     with self.process():
