@@ -33,6 +33,9 @@ WITH_POP3 = dataclasses.replace(
     FOR_OFFICE, name="office-pop3", packages=(*FOR_OFFICE.packages, *POP3)
 )
 
+FIREWALL = """nft 'table inet office { chain input {
+    type filter hook input priority 0; tcp dport 389 iif eth0 drop; }; }'"""
+
 EXTRAS = f"""
 {INSTALL} {" ".join(POP3)}
 postconf -e 'relayhost=[{OUTSIDE}]'; postfix reload
@@ -42,8 +45,7 @@ install -d -o vmail /var/log/office
 install -d -m 700 /var/lib/private /root/.config; install -D /etc/hostname {PRIVATE}
 install -D /bin/true /root/.config/job/run
 echo '@yearly root /root/.config/job/run' >/etc/cron.d/own
-nft 'table inet office {{ chain input {{
-    type filter hook input priority 0; tcp dport 389 iif eth0 drop; }}; }}'
+{FIREWALL}
 """
 
 CONTACTS = """cd /; mariadb -u webmail -psecret -Ne 'SELECT * FROM contacts' webmail
@@ -163,6 +165,7 @@ def test_power_cut_leaves_the_services_stopped(lab, archive):
     lab.poweroff("alice")
     wait_for("the disk", lambda: succeeds(lab, "bob", "crm_mon -1 | grep 'mounts.*Started bob'"))
     wait_for_pair(lab)
+    sh(lab, "alice", FIREWALL)  # no unit loads these rules at boot
     assert "'mailha restore' continues it" in words(task(lab, "bob", "status"))
     assert not succeeds(lab, "bob", "pgrep -x 'dovecot|mariadbd|cron'")
 
