@@ -9,7 +9,8 @@ import dovecot_site
 from bare_machines import let_in, machines, set_up_unattended
 from mailserver.sites import FOR_TOWN, INSTALL
 from twonode import package
-from whole_sites import sh
+from waiting import wait_for
+from whole_sites import check, sh, succeeds
 
 RELEASED = "7455e9c"
 
@@ -32,4 +33,7 @@ def earlier_pair(suffix):
         for node in lab.plan.nodes:
             lab.install(node, package.ensure(lab.plan.suite, commit=package.RELEASE_1_5))
         lab.reinstall()
+        # dpkg pauses the replication, and Pacemaker keeps that result until the next monitor.
+        wait_for("the replication", lambda: succeeds(lab, "alice", "mailha sync push"))
+        wait_for("the next monitor", lambda: "degraded" not in check(lab, "alice").stdout)
         yield lab
