@@ -90,10 +90,11 @@ def followed(lab, way, tool, values, test_mailbox):
 
 
 def findings(lab):
-    """Return all findings, except the note that a node and its BMC can lose power together."""
+    """Return all findings, except the notes about the lab: its BMCs, and its slow CPU."""
     found = json.loads(check(lab, "bob", "--json").stdout)["findings"]
     assert {finding["level"] for finding in found} == {"note"}, found
-    others = [finding for finding in found if "its BMC lose power" not in finding["found"]]
+    about_lab = re.compile("its BMC lose power|ended the simulation early")
+    others = [finding for finding in found if not about_lab.search(finding["found"])]
     return {finding["check"]: finding["found"] for finding in others}
 
 
